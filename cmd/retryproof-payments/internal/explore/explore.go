@@ -296,7 +296,9 @@ func (c *Command) explain(out cli.Output, r sim.Result, mutants []sim.Mutant) er
 		s.FaultsAfter, s.FaultsBefore, s.Runs)
 	number := map[int]string{} // each fault's label in the timeline, by the number of its event
 	for i, f := range faults {
-		number[f.Event.N] = fmt.Sprintf("%d.", i+1)
+		if number[f.Event.N] == "" { // an event with several faults gets the first one's number
+			number[f.Event.N] = fmt.Sprintf("%d.", i+1)
+		}
 		line := fmt.Sprintf("%s %s: %s", f.Event.Process, f.Event.Op, f.Event.Outcome)
 		if f.Late > 0 {
 			line += fmt.Sprintf(", %.6f s late", f.Late.Seconds())
