@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -29,15 +30,22 @@ type vault struct {
 	url       string
 	superuser *sql.DB
 	user      atomic.Value // the name of the latest user
+
+	role       string        // if set, this permanent role has the grants, and each connection switches to it
+	tenantRole string        // if set, the application switches to this role before it writes
+	lifetime   time.Duration // of a connection; zero keeps the defaults
 }
 
-func newVault(t *testing.T) *vault {
+func newVault(t *testing.T, setups ...func(*vault)) *vault {
 	owner := testservice.FreshPostgres(t)
 	installPostgres(t, postgres.Config{URL: owner, Schema: "retryproof"})
 	runStatement(t, owner, "CREATE SCHEMA shop; CREATE TABLE shop.effects (kind text, id text)")
 
 	admin := testservice.PostgresAdmin(t, owner)
 	v := &vault{t: t, url: owner, superuser: connect(t, "pgx", admin)}
+	for _, setup := range setups {
+		setup(v)
+	}
 	v.createUser()
 	t.Cleanup(func() { v.dropUser(v.user.Load()) })
 	return v
@@ -51,11 +59,26 @@ func (v *vault) exec(format string, args ...any) {
 
 func (v *vault) createUser() {
 	name := uniqueName()
-	v.exec(`CREATE ROLE %[1]s LOGIN PASSWORD '%[1]s';
-		ALTER ROLE %[1]s SET search_path = shop;
-		GRANT USAGE ON SCHEMA retryproof, shop TO %[1]s;
-		GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA retryproof, shop TO %[1]s`, name)
+	v.exec("CREATE ROLE %[1]s LOGIN PASSWORD '%[1]s'; ALTER ROLE %[1]s SET search_path = shop", name)
+	if v.role == "" {
+		v.grantTables(name)
+	} else {
+		v.exec("GRANT %s TO %s", v.role, name)
+	}
 	v.user.Store(name)
+}
+
+func (v *vault) grantTables(role string) {
+	v.exec(`GRANT USAGE ON SCHEMA retryproof, shop TO %[1]s;
+		GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA retryproof, shop TO %[1]s`, role)
+}
+
+// poolURL returns the URL for a pgx pool. database/sql would send its extra parameter to the server.
+func (v *vault) poolURL() string {
+	if v.lifetime == 0 {
+		return v.url
+	}
+	return v.url + "&pool_max_conn_lifetime=" + v.lifetime.String()
 }
 
 func (v *vault) dropUser(name any) { v.exec("DROP OWNED BY %[1]s; DROP ROLE %[1]s", name) }
@@ -80,6 +103,11 @@ type vaultApp[Tx any] struct {
 }
 
 func (a vaultApp[Tx]) record(ctx context.Context, kind, id string) error {
+	if a.tenantRole != "" {
+		if err := a.run(ctx, "SET LOCAL ROLE "+a.tenantRole); err != nil {
+			return err
+		}
+	}
 	return a.run(ctx, "INSERT INTO effects VALUES ($1, $2)", kind, id)
 }
 
@@ -95,11 +123,13 @@ func onlyError[T any](exec func(context.Context, string, ...any) (T, error)) fun
 }
 
 // eachConstructor takes the two instances of one generic test.
-func eachConstructor(t *testing.T, withPgx func(*testing.T, vaultApp[pgx.Tx]), withSQL func(*testing.T, vaultApp[*sql.Tx])) {
+func eachConstructor(
+	t *testing.T, withPgx func(*testing.T, vaultApp[pgx.Tx]), withSQL func(*testing.T, vaultApp[*sql.Tx]), setups ...func(*vault),
+) {
 	t.Run("Open", func(t *testing.T) {
 		t.Parallel()
-		v := newVault(t)
-		db, err := postgres.Open(t.Context(), postgres.Config{URL: v.url, BeforeConnect: v.login})
+		v := newVault(t, setups...)
+		db, err := postgres.Open(t.Context(), postgres.Config{URL: v.poolURL(), BeforeConnect: v.login})
 		must(t, err)
 		t.Cleanup(func() { _ = db.Close() })
 		withPgx(t, vaultApp[pgx.Tx]{v, db, onlyError(db.Pool().Exec)})
@@ -107,8 +137,8 @@ func eachConstructor(t *testing.T, withPgx func(*testing.T, vaultApp[pgx.Tx]), w
 
 	t.Run("New", func(t *testing.T) {
 		t.Parallel()
-		v := newVault(t)
-		config, err := pgxpool.ParseConfig(v.url)
+		v := newVault(t, setups...)
+		config, err := pgxpool.ParseConfig(v.poolURL())
 		must(t, err)
 		config.BeforeConnect = v.login
 		pool, err := pgxpool.NewWithConfig(t.Context(), config)
@@ -123,13 +153,18 @@ func eachConstructor(t *testing.T, withPgx func(*testing.T, vaultApp[pgx.Tx]), w
 
 	t.Run("NewSQL", func(t *testing.T) {
 		t.Parallel()
-		v := newVault(t)
+		v := newVault(t, setups...)
 		config, err := pgx.ParseConfig(v.url)
 		must(t, err)
 		handle := stdlib.OpenDB(*config, stdlib.OptionBeforeConnect(v.login))
 		t.Cleanup(func() { _ = handle.Close() })
 
-		db := newSQLStore(t, handle, postgres.Config{BeforeConnect: v.login})
+		storeConfig := postgres.Config{BeforeConnect: v.login}
+		if v.lifetime > 0 {
+			handle.SetConnMaxLifetime(v.lifetime)
+			storeConfig.URL = v.poolURL()
+		}
+		db := newSQLStore(t, handle, storeConfig)
 		withSQL(t, vaultApp[*sql.Tx]{v, db, onlyError(db.Pool().ExecContext)})
 	})
 }
