@@ -207,3 +207,33 @@ func TestDatabaseQueue_DeliversAgainUnderShardKey(t *testing.T) {
 	apptest.Equal(t, "the failover happened", a.Database.Intercept == nil, true)
 	a.WantBalance("bob", 1)
 }
+
+// The handler returns immediately. It is the library that then waits for the check, until the timeout.
+func TestRequireCheck_SlowCheckDeadLettersNoMessage(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t))
+	providerHangs := true
+	restore.RequireCheck(m.Client, func(ctx context.Context, lost bool) error {
+		if lost && providerHangs {
+			return m.Clock.Sleep(ctx, time.Hour)
+		}
+		return nil
+	})
+	m.Must(m.Subscribe("receipts", func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
+		return apptest.ErrOf(m.Op.Start(ctx, tx, apptest.Scope, "ann"))
+	}, retryproof.SubscriptionConfig{MaxAttempts: 1}))
+	m.Must(restore.Checked(t.Context(), m.Client))
+	m.SwitchOver()
+	m.WantStep("recover:mail", 0) // records the failover
+	m.Clock.Advance(time.Minute)  // the check waits for the calls that were in flight
+
+	m.Must(m.PublishInTx(nil, retryproof.Event{}))
+	m.WantStep("relay", 1)
+
+	_, _ = m.Step("consume:receipts")
+	m.WantDeadLetters("receipts")
+
+	providerHangs = false
+	m.DrainFor(time.Minute)
+	m.Must(apptest.ErrOf(m.Op.Get(t.Context(), m.Op.ID(apptest.Scope))))
+}
