@@ -70,10 +70,16 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (_ int, err error) {
 
 // awaitTurn reports whether the queue may look for due work and start it now. It may not while the
 // database awaits its check for lost commits, while Queue.Rate demands a long wait, or right after
-// it has found every worker busy. It then arranges for the queue to be woken later.
+// it has found itself paused or every worker busy. It then arranges for the queue to be woken later.
 func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 	// After lost commits, the queue waits until the application has checked the database.
 	if q.Guarded && q.Restore.Checked(ctx) != nil {
+		q.wake.Expect(time.Second)
+		return false
+	}
+
+	// Every poll finds the backlog of a paused queue. That must not cost a scan each.
+	if q.settings.paused && q.Clock.Now().Sub(q.settings.at) < time.Second {
 		q.wake.Expect(time.Second)
 		return false
 	}

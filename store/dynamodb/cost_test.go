@@ -27,7 +27,7 @@ import (
 var payload = strings.Repeat("x", 100)
 
 // metered runs f in virtual time, with an application that has the default settings.
-func metered(t *testing.T, withBroker bool, f func(*testing.T, *app, *meter)) {
+func metered(t *testing.T, withBroker bool, f func(*testing.T, *app, *meter), configure ...func(*retryproof.Config)) {
 	t.Helper()
 	endpoint := testservice.DynamoDB(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -36,6 +36,9 @@ func metered(t *testing.T, withBroker bool, f func(*testing.T, *app, *meter)) {
 			broker, err := memory.New(clock.System(), memory.Config{})
 			check(t, err)
 			config.Queue = broker
+		}
+		for _, change := range configure {
+			change(&config)
 		}
 		m := newMeter(t)
 		f(t, newApp(t, m.client(endpoint), tableName(), config), m)
@@ -172,12 +175,14 @@ func TestCost_OfAnIdleHour(t *testing.T) {
 	for _, c := range []struct {
 		name                           string
 		operations, events, withBroker bool
+		interval                       time.Duration
 		requests                       int
 	}{
 		{name: "keys", requests: 1000},
 		{name: "operations", operations: true, requests: 18_000},
 		{name: "operations and events", operations: true, events: true, withBroker: true, requests: 31_000},
 		{name: "operations and events without a broker", operations: true, events: true, requests: 38_000},
+		{name: "all of that at 100 ms", operations: true, events: true, interval: 100 * time.Millisecond, requests: 350_000},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -187,6 +192,9 @@ func TestCost_OfAnIdleHour(t *testing.T) {
 				if c.operations {
 					parts = 6 // ten minutes show the rate, and a whole hour of polls is slow
 					a.define(operation{})
+				}
+				if c.interval > 0 {
+					parts = 120
 				}
 				if c.events {
 					a.subscribe()
@@ -206,7 +214,7 @@ func TestCost_OfAnIdleHour(t *testing.T) {
 				if requests > c.requests {
 					t.Errorf("want at most %d requests", c.requests)
 				}
-			})
+			}, func(config *retryproof.Config) { config.PollInterval = c.interval })
 		})
 	}
 }

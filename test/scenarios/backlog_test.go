@@ -98,6 +98,14 @@ type worker struct {
 
 func newWorker(t *testing.T, db *memory.Store, p *provider, configure ...func(*apptest.MailOperation)) *worker {
 	t.Helper()
+	return newWorkerPollingEvery(t, 0, db, p, configure...)
+}
+
+// newWorkerPollingEvery lets a test that spans hours of virtual time save CPU time with a long interval.
+func newWorkerPollingEvery(
+	t *testing.T, interval time.Duration, db *memory.Store, p *provider, configure ...func(*apptest.MailOperation),
+) *worker {
+	t.Helper()
 	p.doneAt = map[string]time.Time{}
 	w := &worker{T: t, db: &apptest.FaultyDB{T: t, Store: db}}
 	op := apptest.MailOperation{Call: p.call, Repeat: retryproof.Within(time.Hour), SendsOnce: true}
@@ -105,8 +113,10 @@ func newWorker(t *testing.T, db *memory.Store, p *provider, configure ...func(*a
 		f(&op)
 	}
 
+	config := apptest.QuietConfig(t)
+	config.PollInterval = interval
 	var err error
-	if w.client, err = retryproof.New(w.db, apptest.QuietConfig(t)); err == nil {
+	if w.client, err = retryproof.New(w.db, config); err == nil {
 		w.op, err = retryproof.Define(w.client, "call", op)
 	}
 	apptest.Equal(t, "error", err, nil)
