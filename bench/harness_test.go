@@ -5,6 +5,7 @@ import (
 	"flag"
 	"log/slog"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -66,6 +67,9 @@ func compare(b *testing.B, units []string, entries ...entry) {
 	}
 }
 
+// sentStatements, if set, counts the statements of the pools that [trial.newPool] creates.
+var sentStatements *atomic.Int64
+
 // newPool replaces t.pool with the pool of a further replica.
 func (t *trial) newPool() error {
 	config, err := pgxpool.ParseConfig(t.postgres)
@@ -73,6 +77,9 @@ func (t *trial) newPool() error {
 		return err
 	}
 	config.MaxConns = int32(*poolSize)
+	if sentStatements != nil {
+		config.ConnConfig.DialFunc = countingDialer(sentStatements)
+	}
 	pool, err := pgxpool.NewWithConfig(t.ctx, config)
 	if err == nil {
 		t.pool = pool

@@ -225,41 +225,6 @@ func (q jobQueue) startSingly(jobs int) error {
 	return group.Wait()
 }
 
-// pickUp returns a workload that times single jobs from their start until another client runs them.
-func pickUp(open openQueue, workers int) workload {
-	return func(t *trial) ([]float64, error) {
-		ran := make(chan time.Time, 1)
-		worker, err := open(t, workers, func() { ran <- time.Now() })
-		if err != nil {
-			return nil, err
-		}
-		t.background(worker.run)
-		producer, err := open(t, workers, nil)
-		if err != nil {
-			return nil, err
-		}
-
-		var delays []float64
-		for range 15 {
-			if err := t.sleep(rand.N(1200 * time.Millisecond)); err != nil { // anywhere between two polls
-				return nil, err
-			}
-			began := time.Now()
-			if err := producer.start(1); err != nil {
-				return nil, err
-			}
-			select {
-			case at := <-ran:
-				delays = append(delays, at.Sub(began).Seconds()*1000)
-			case <-t.ctx.Done():
-				return nil, t.ctx.Err()
-			}
-		}
-		slices.Sort(delays)
-		return []float64{delays[len(delays)/2]}, nil
-	}
-}
-
 // compareJobs measures River and then retryproof, with each number of workers.
 func compareJobs(b *testing.B, units []string, workers []int, load func(openQueue, int) workload) {
 	for _, n := range workers {
@@ -286,9 +251,6 @@ func BenchmarkPlainStart(b *testing.B) {
 		return runJobs(open, workers, 0, *plainJobs/2)
 	})
 }
-
-// BenchmarkPlainPickup measures how long a job waits for an idle worker that shares only the database.
-func BenchmarkPlainPickup(b *testing.B) { compareJobs(b, []string{"median-ms"}, []int{100, 0}, pickUp) }
 
 // BenchmarkRequests measures Once and Do, for a comparison of two commits.
 func BenchmarkRequests(b *testing.B) {

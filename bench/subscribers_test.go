@@ -121,15 +121,19 @@ func (c countingConn) Write(data []byte) (int, error) {
 	return c.Conn.Write(data)
 }
 
+func countingDialer(statements *atomic.Int64) func(context.Context, string, string) (net.Conn, error) {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		return countingConn{conn, statements}, err
+	}
+}
+
 // BenchmarkIdle counts the statements of a client with 20 operations and 15 subscriptions.
 func BenchmarkIdle(b *testing.B) {
 	measure(b, func(t *trial) (_ []float64, err error) {
 		var statements atomic.Int64
 		config := t.pool.Config()
-		config.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, network, address)
-			return countingConn{conn, &statements}, err
-		}
+		config.ConnConfig.DialFunc = countingDialer(&statements)
 		if t.pool, err = pgxpool.NewWithConfig(t.ctx, config); err != nil {
 			return nil, err
 		}
