@@ -26,15 +26,19 @@
 //	  2xx with HTML or malformed JSON      done       kept         kept
 //	other 2xx                              done       done         done
 //	3xx                                    done       kept         kept
-//	401, 407, 408, 421, 425, 429,
-//	  other 409                            released   kept         kept
-//	402, 403, 404, 409 "state-changed",
+//	401, 407, 429                          released   kept         kept*
+//	408, 421, 425, other 409               released   kept         kept
+//	403                                    released   released     kept*
+//	402, 404, 409 "state-changed",
 //	  422, other 4xx                       released   released     kept
+//
+// A kept key is reused only under the same intent name or Idempotency-Key header. A request with
+// neither gets an error with the outcome Unknown in place of the responses marked *; see [Transport].
 //
 // After a key is released, the next use of the intent generates a new one. "State" is the "state"
 // member of a JSON object in the first 64 KiB of a body without Content-Encoding. Every 5xx is an
 // unknown outcome, because even "unavailable" or "too-late" may leave the key claimed on the
-// server. The JavaScript client follows the same table.
+// server. The JavaScript client keeps and releases keys by the same table.
 //
 // Within one call, the transport retries after network errors, a 202 that is not stored, a
 // non-final state, malformed JSON, 408, 425, 429, 5xx except 511, 409 "in-progress", and a 409 that
