@@ -37,17 +37,24 @@ record Settings(String queue, Properties kafka, Database store, String job, Tota
               [--from-start]                  with no checkpoint, delete results and reprocess the topic""";
 
     static Settings parse(String[] args) throws IOException {
-        ParameterTool flags = ParameterTool.fromArgs(args);
+        // Errors quote no argument that could be a misplaced database URL, or part of one that the shell has split.
+        ParameterTool flags;
+        try {
+            flags = ParameterTool.fromArgs(args);
+        } catch (IllegalArgumentException e) {
+            throw new IllegalArgumentException("an argument follows no flag; quote values that contain a space");
+        }
         List<String> problems = new ArrayList<>();
         Set<String> unknown = new TreeSet<>(flags.toMap().keySet());
         unknown.removeAll(Set.of("queue", "store", "job", "publish", "horizon-seconds", "time-zones", "kafka", "from-start"));
-        unknown.forEach(name -> problems.add("--" + name + " is not a recognized flag"));
+        unknown.forEach(name -> problems.add("--" + name.replaceAll("(?s).*@.*|=.*", "…") + " is not a recognized flag"));
 
         String queue = flags.get("queue", "");
         if (!queue.matches("kafka://[^/]+/[\\w.-]+")) {
-            problems.add("--queue must be kafka://HOST:PORT/TOPIC, got \"" + queue + "\"");
+            problems.add("--queue must be kafka://HOST:PORT/TOPIC");
         }
-        if (!flags.get("store", "").matches("(postgres(ql)?://|file:).+")) {
+        String store = flags.get("store", "");
+        if (store.isEmpty()) {
             problems.add("--store must be postgres://… or file:PATH");
         }
         String publish = flags.get("publish", "immediate");
@@ -62,11 +69,14 @@ record Settings(String queue, Properties kafka, Database store, String job, Tota
         if (!problems.isEmpty()) {
             throw new IllegalArgumentException(String.join("\n", problems) + "\n" + USAGE);
         }
+        if (!store.matches("file:.+")) {
+            Database.toJdbc(store, new Properties()); // reject a malformed URL before the job is submitted
+        }
 
         return new Settings(
                 queue,
                 properties(flags.get("kafka")),
-                new Database(flags.get("store")),
+                new Database(store),
                 flags.get("job", "totals"),
                 publish.equals("immediate") ? Totals.Publish.IMMEDIATE : Totals.Publish.ON_CHECKPOINT,
                 Duration.ofSeconds(Long.parseLong(horizon)),
