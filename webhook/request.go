@@ -187,7 +187,6 @@ func publicTransport(idlePerHost int) *http.Transport {
 	transport := httppool.NewTransport(idlePerHost)
 	transport.Proxy = nil // The dialer would check the proxy's address instead of the endpoint's.
 	transport.DialContext = dialer.DialContext
-	transport.MaxIdleConns = 256
 	transport.IdleConnTimeout = time.Minute
 	transport.MaxResponseHeaderBytes = maxDrained
 	return transport

@@ -10,3 +10,10 @@ func TestDefaultTransport_DropsSilentConnection(t *testing.T) {
 	t.Parallel()
 	httppooltest.Run(t, publicTransport(1))
 }
+
+// Concurrency applies to each endpoint, so a host with several endpoints gets a multiple of it.
+func TestDefaultTransport_KeepsConnectionsForEndpointsOnOneHost(t *testing.T) {
+	t.Parallel()
+	config := Config{}.withDefaults()
+	httppooltest.Reuses(t, config.Transport, 20*config.Concurrency)
+}

@@ -1,4 +1,5 @@
-// Package httppooltest verifies that an HTTP transport replaces a connection that stops responding.
+// Package httppooltest verifies that an HTTP transport reuses its connections, and replaces one that
+// stops responding.
 package httppooltest
 
 import (
@@ -51,6 +52,46 @@ func Run(t *testing.T, transport *http.Transport) {
 			if ctx.Err() != nil {
 				t.Fatal("requests still fail 30 seconds after their connection stopped responding; the transport must replace it")
 			}
+		}
+	})
+}
+
+// Reuses sends two bursts of concurrent HTTP/1.1 requests to one host, with a copy of transport. The
+// test fails unless the second burst reuses the connections of the first. transport must be an
+// *http.Transport or embed one.
+func Reuses(t *testing.T, transport http.RoundTripper, burst int) {
+	t.Helper()
+	pool, ok := transport.(interface{ Clone() *http.Transport })
+	if !ok {
+		t.Fatalf("cannot copy a transport of type %T", transport)
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		network := &network{accepted: make(chan net.Conn), closed: make(chan struct{})}
+		slow := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) })
+		server := &httptest.Server{Listener: network, Config: &http.Server{Handler: slow, ReadHeaderTimeout: time.Minute}}
+		server.Start()
+		defer server.Close()
+		defer network.disconnect()
+
+		client := pool.Clone()
+		client.Proxy, client.DialContext = nil, network.dial
+		for range 2 {
+			var requests sync.WaitGroup
+			for range burst {
+				requests.Go(func() {
+					if err := get(t.Context(), client); err != nil {
+						t.Error(err)
+					}
+				})
+				synctest.Wait() // the network takes one dial at a time
+			}
+			requests.Wait()
+			synctest.Wait()
+		}
+
+		if len(network.conns) != burst {
+			t.Errorf("two bursts of %d requests opened %d connections, want %d", burst, len(network.conns), burst)
 		}
 	})
 }

@@ -41,7 +41,7 @@ func (s *service) openWebhooks(ctx context.Context) error {
 	}
 
 	// This transport may connect to private addresses, because the operator has chosen the URLs.
-	transport := httppool.NewTransport(8)
+	transport := httppool.NewTransport(256) // many merchants can share a host
 	s.deps.Webhook, s.deps.WebhookTransport = file.endpoint, httppool.DropIdleOnTimeout(transport)
 
 	s.tasks = append(s.tasks, extend.Task{Name: "webhook endpoints", RunOnce: file.reload, Interval: 2 * time.Second})

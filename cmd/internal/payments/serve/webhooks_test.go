@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
+	"github.com/retryproof/retryproof/internal/testing/httppooltest"
 )
 
 func TestWebhookFile_InvalidChangeKeepsEndpoints(t *testing.T) {
@@ -35,4 +36,17 @@ func TestWebhookFile_InvalidChangeKeepsEndpoints(t *testing.T) {
 	if _, ok := file.endpoint("m1"); ok || err != nil {
 		t.Errorf("after its removal: got %v, endpoint kept: %v", err, ok)
 	}
+}
+
+func TestOpenWebhooks_KeepsConnectionsForMerchantsOnOneHost(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "webhooks.json")
+	clitest.WriteFile(t, path, "{}")
+	s := &service{flags: &Command{Webhooks: path}, metrics: newPromMetrics()}
+	if err := s.openWebhooks(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	const merchants, requestsEach = 20, 8
+	httppooltest.Reuses(t, s.deps.WebhookTransport, merchants*requestsEach)
 }
