@@ -24,6 +24,26 @@ func writeFile(t *testing.T, name, text string) string {
 	return path
 }
 
+// Without a version, Stripe uses the account's, which may no longer accept the recipe's body.
+func TestRecipe_StripeVersionIsPinnedUnlessAFlagSetsIt(t *testing.T) {
+	t.Parallel()
+	for want, flags := range map[string]headers{
+		"2026-03-25.dahlia": nil,
+		"2025-09-30.clover": {"stripe-version": "2025-09-30.clover"},
+	} {
+		command := &Command{Recipe: "stripe"}
+		command.URL = "http://127.0.0.1:1/v1/payment_intents"
+		command.Headers = flags
+		r, err := command.read()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := r.Headers["Stripe-Version"]; got != want {
+			t.Errorf("with the flags %v: got the version %q, want %q", flags, got, want)
+		}
+	}
+}
+
 func TestRecipe_ErrorIsOneLineWithPosition(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ text, want string }{
