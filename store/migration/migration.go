@@ -142,7 +142,7 @@ func (c Config) schema() schema {
 	name := cmp.Or(c.Namespace, "retryproof")
 	return schema{
 		target:   "postgres/" + name,
-		preamble: "\nCREATE SCHEMA IF NOT EXISTS " + name + ";\n",
+		preamble: "\nCREATE SCHEMA IF NOT EXISTS \"" + name + "\";\n",
 		dialect:  sqltable.Postgres(name),
 	}
 }

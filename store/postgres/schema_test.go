@@ -3,12 +3,16 @@
 package postgres_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/schematest"
+	"github.com/retryproof/retryproof/store/migration"
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
@@ -55,4 +59,79 @@ func TestSchema_RejectsOtherFormats(t *testing.T) {
 			return s, err
 		}
 	})
+}
+
+func TestSchema_ReservedOrLongNameWorks(t *testing.T) {
+	t.Parallel()
+	// With 41 characters, PostgreSQL shortens the names of several indexes.
+	long := fmt.Sprintf("%.41s", uniqueName()+strings.Repeat("x", 41))
+	for _, schema := range []string{"order", "user", long} {
+		t.Run(schema, func(t *testing.T) {
+			t.Parallel()
+			address := testservice.Postgres(t)
+			t.Cleanup(func() { runStatement(t, address, `DROP SCHEMA IF EXISTS "`+schema+`" CASCADE`) })
+
+			config := postgres.Config{URL: address, Schema: schema}
+			migrated := open(t, config)
+			mustClaim(t, migrated, "k1", "a")
+
+			reopened, err := postgres.Open(t.Context(), config)
+			must(t, err)
+			must(t, reopened.Close())
+
+			// The index of an existing table is built by other statements.
+			runStatement(t, address, fmt.Sprintf(`DROP INDEX "%s".%[1]s_operation_evidence_quotes`, schema))
+			must(t, migrated.Migrate(t.Context()))
+			steps, err := migrated.Tables(t.Context())
+			must(t, err)
+			for _, step := range steps {
+				if !step.Applied {
+					t.Errorf("%s is missing after the migration", step.Object)
+				}
+			}
+			must(t, migrated.Drop(t.Context()))
+		})
+	}
+}
+
+func TestSchema_GeneratedMigrationAcceptsAReservedName(t *testing.T) {
+	t.Parallel()
+	config := postgres.Config{URL: testservice.Postgres(t), Schema: "group", Features: []store.Feature{store.FeatureKeys}}
+	t.Cleanup(func() { runStatement(t, config.URL, `DROP SCHEMA IF EXISTS "group" CASCADE`) })
+
+	files, err := migration.Generate(migration.Config{
+		Dialect:   "postgres",
+		Format:    "golang-migrate",
+		Namespace: config.Schema,
+		Features:  config.Features,
+	})
+	must(t, err)
+	up, down := files[0].SQL, files[1].SQL
+
+	runStatement(t, config.URL, up)
+	s, err := postgres.Open(t.Context(), config)
+	must(t, err)
+	must(t, s.Close())
+	runStatement(t, config.URL, down)
+}
+
+func TestSchema_UnusableNameIsRejected(t *testing.T) {
+	t.Parallel()
+	// In the long schema, PostgreSQL would shorten both of these indexes to the same name.
+	notes := store.NewTable("notes_of_every_customer",
+		func(id *string, c *store.Columns) { store.Text(c, "id", id) },
+		store.Index{Name: "first", By: []string{"id"}},
+		store.Index{Name: "second", By: []string{"id"}},
+	)
+
+	for _, schema := range []string{"pg_shop", strings.Repeat("x", 41)} {
+		_, err := postgres.Open(t.Context(), postgres.Config{
+			URL:    testservice.Postgres(t),
+			Schema: schema,
+			Tables: []*store.Schema{notes.Schema},
+		})
+		if err == nil || !strings.Contains(err.Error(), "Config.Schema") {
+			t.Errorf("schema %s: got %v, want an error about Config.Schema", schema, err)
+		}
+	}
 }

@@ -165,7 +165,7 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]store.MigrationStep,
 
 	schema := store.MigrationStep{
 		Object: "schema " + d.config.Schema,
-		SQL:    "CREATE SCHEMA IF NOT EXISTS " + d.config.Schema,
+		SQL:    `CREATE SCHEMA IF NOT EXISTS "` + d.config.Schema + `"`,
 	}
 	var kind, name, column string
 	_, err = pgx.ForEachRow(rows, []any{&kind, &name, &column}, func() error {

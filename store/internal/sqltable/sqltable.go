@@ -21,7 +21,7 @@ type Dialect struct {
 	// NumberedParams writes a statement's parameters as $1, $2 and so on, instead of ?.
 	NumberedParams bool
 
-	// Prefix is prepended to table names, for example "retryproof.".
+	// Prefix is prepended to table names, for example `"retryproof".` or `retryproof_`.
 	Prefix string
 
 	// Options is SQL appended to every CREATE TABLE statement. MutableOptions is appended after it for
@@ -75,10 +75,13 @@ func (d Dialect) param(n int) string {
 }
 
 // IndexName returns the SQL name for an index of t. It includes the prefix and table name to be
-// unique, but no dot, because CREATE INDEX rejects qualified names.
+// unique, but no quotes or dot, because CREATE INDEX rejects qualified names.
 func (d Dialect) IndexName(t *store.Schema, index string) string {
-	return strings.ReplaceAll(d.Prefix, ".", "_") + t.Name + "_" + index
+	return strings.NewReplacer(`"`, "", ".", "_").Replace(d.Prefix) + t.Name + "_" + index
 }
+
+// Shorten returns an identifier as PostgreSQL stores it, which is cut off after 63 bytes.
+func Shorten(name string) string { return name[:min(len(name), 63)] }
 
 // Names returns the names of the columns.
 func Names(columns []store.Column) []string {
@@ -155,11 +158,11 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []store.MigrationSte
 
 		for _, ix := range t.Indexes {
 			name, order := d.IndexName(t, ix.Name), Order(t, ix.Name)
-			// DROP INDEX needs the schema, such as "retryproof.". It is empty if the prefix has no dot.
+			// DROP INDEX needs the schema, such as `"retryproof".`. It is empty if the prefix has no dot.
 			schema := d.Prefix[:strings.Index(d.Prefix, ".")+1]
 			out = append(out, store.MigrationStep{
 				Object:  "index " + name,
-				Applied: slices.Contains(found.Indexes, name),
+				Applied: slices.Contains(found.Indexes, name) || slices.Contains(found.Indexes, Shorten(name)),
 				Undo:    "DROP INDEX IF EXISTS " + schema + name,
 				SQL: fmt.Sprintf("CREATE INDEX IF NOT EXISTS %s ON %s (%s) WHERE %s IS NOT NULL",
 					name, d.Name(t), strings.Join(order, ", "), order[0]),
