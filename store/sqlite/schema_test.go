@@ -2,6 +2,7 @@ package sqlite_test
 
 import (
 	"database/sql"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -86,4 +87,29 @@ func lockedNewFile(t *testing.T) string {
 	txtest.Must(t, err)
 	time.AfterFunc(200*time.Millisecond, func() { _ = tx.Rollback() })
 	return path
+}
+
+func TestSchema_PrefixWorksOrIsRejected(t *testing.T) {
+	t.Parallel()
+	for prefix, works := range map[string]bool{
+		"order": true, "_Café$2_": true, "my-app_": false, "2fa_": false, "main.": false, "SQLite_": false,
+	} {
+		s, err := sqlite.Open(t.Context(), sqlite.Config{
+			Path:     ":memory:",
+			Prefix:   prefix,
+			Features: []store.Feature{store.FeatureKeys},
+			Migrate:  true,
+		})
+		if err == nil {
+			_ = s.Close()
+		}
+
+		rejected := err != nil && strings.Contains(err.Error(), "Config.Prefix")
+		if works && err != nil {
+			t.Errorf("prefix %s: %v", prefix, err)
+		}
+		if !works && !rejected {
+			t.Errorf("prefix %s: got %v, want an error about Config.Prefix", prefix, err)
+		}
+	}
 }

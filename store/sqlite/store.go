@@ -20,11 +20,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	_ "modernc.org/sqlite" // registers the driver
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -146,7 +148,12 @@ func newStore(config Config) *Store {
 // initialize checks the schema and loads the installation ID. It closes the store on failure.
 func (s *Store) initialize(ctx context.Context) (*Store, error) {
 	c := s.db.config
-	err := sqltable.CheckFeatures(c.Features)
+	p := core.Problems{sqltable.CheckFeatures(c.Features)}
+	reserved := strings.HasPrefix(strings.ToLower(c.Prefix), "sqlite_")
+	p.Check(identifier.MatchString(c.Prefix) && !reserved,
+		"sqlite: Config.Prefix %q must be an SQL identifier that does not begin with sqlite_", c.Prefix)
+
+	err := p.Err()
 	if err == nil {
 		err = sqltable.CheckTables(ctx, s, c.Migrate, c.SkipSchemaCheck, "sqlite:"+cmp.Or(c.Path, "PATH"))
 	}
