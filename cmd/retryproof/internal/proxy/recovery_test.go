@@ -443,3 +443,29 @@ func TestRecovery_FailureOfRerunNeedsEvidence(t *testing.T) {
 		})
 	}
 }
+
+// The upstream commits the order and then responds with 500, so the proxy holds the retry back.
+func TestRecovery_UnsentRetryIsNotShownAsARejection(t *testing.T) {
+	t.Parallel()
+	s, operators := newShop(t), t.TempDir()+"/operators.json"
+	s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+		s.place(r)
+		w.WriteHeader(http.StatusInternalServerError)
+	})
+	clitest.WriteFile(t, operators, `{"token-of-olga-001": "olga"}`)
+	console := "admin: {listen: '127.0.0.1:0', operators_file: " + operators + "}"
+	p := start(t, s.URL+", deadline: 1h", byAPIKey+plainRoute+console)
+
+	p.order("k1")
+	p.want(p.order("k1"), 503)
+	s.wantOrders(t, 1)
+
+	asOlga := []string{"Authorization", "Bearer token-of-olga-001"}
+	found := p.do("GET", p.admin+"/admin/search.json?key="+s.all()[0].Key, "", asOlga...)
+	id := regexp.MustCompile(`op_\w{24}`).FindString(found.body)
+	page := p.do("GET", p.admin+"/admin/request.json?id="+id, "", asOlga...)
+	p.want(page, 200)
+	if matches(`did not accept|rejected the request`, page.body) {
+		t.Errorf("the console claims that the upstream rejected an order that it has committed: %s", page.body)
+	}
+}
