@@ -2,6 +2,8 @@ package client_test
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // replaceHook returns a release that defines another job in place of "hook".
@@ -41,11 +44,54 @@ func TestRemovedJob_WithoutKeyIsReportedButStopsNoRelease(t *testing.T) {
 		apptest.Equal(t, "not running", notRunning(a), "operation/hook")
 		apptest.Equal(t, "conflicts", a.Stats().Conflicts, 0)
 		apptest.Equal(t, "errors", logLines(a, "level=ERROR"), 1)
-		a.WantLog("RenamedFrom")
+		a.WantLog("hook")
 
 		apptest.Equal(t, "cancel", cancelAsOperator(a, id), admin.Done)
 		apptest.Equal(t, "not running after the cancel", notRunning(a), "")
 	}
+}
+
+// By the time of the log's error, both names have jobs. RenamedFrom would run only the former's.
+func TestRemovedJob_AdviceAfterARenameStrandsNoJob(t *testing.T) {
+	t.Parallel()
+	var ran []string
+	define := func(a *apptest.App, name string) *retryproof.Job[store.DB, string] {
+		job, err := retryproof.DefineJob(a.Client, name, func(_ context.Context, in string) error {
+			ran = append(ran, in)
+			return nil
+		})
+		a.Must(err)
+		return job
+	}
+	startLater := func(a *apptest.App, name string) {
+		job := define(a, name)
+		a.WantStep("manifest", 0)
+		a.Must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			return apptest.ErrOf(job.Start(ctx, tx, name, retryproof.At(apptest.Epoch.Add(time.Hour))))
+		}))
+	}
+
+	first := apptest.NewApp(t)
+	startLater(first, "mail")
+	renamed := first.Redeploy()
+	startLater(renamed, "email")
+	apptest.Idle(10*time.Minute, renamed)
+	renamed.WantLog("define both names")
+
+	both := renamed.Redeploy()
+	define(both, "mail")
+	define(both, "email")
+	both.WantStep("manifest", 0)
+	both.Clock.Advance(time.Hour)
+	both.Drain()
+	slices.Sort(ran)
+	apptest.Equal(t, "jobs that ran", strings.Join(ran, " "), "email mail")
+
+	last := both.Redeploy()
+	define(last, "email")
+	last.WantStep("manifest", 0)
+	apptest.Idle(10*time.Minute, last)
+	apptest.Equal(t, "not running", notRunning(last), "")
 }
 
 func TestRemovedJob_CancelDropsTheInputAndKeepsTheKey(t *testing.T) {

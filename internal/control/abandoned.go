@@ -86,8 +86,9 @@ func (s *Service) ReportAbandoned(ctx context.Context) error {
 	}
 
 	if len(jobs) > 0 && s.abandonedJobs.Allow(s.Clock.Now(), 15*time.Minute) {
-		s.Logger.Error("jobs are waiting, but no running program defines them; "+
-			"define them again, set JobConfig.RenamedFrom if they were renamed, or cancel them", "jobs", jobs)
+		// JobConfig.RenamedFrom comes too late here: it would strand the jobs under the new name.
+		s.Logger.Error("jobs are waiting, but no running program defines them; define them again, or cancel them; "+
+			"after a rename, define both names until these jobs have finished", "jobs", jobs)
 	}
 	return nil
 }

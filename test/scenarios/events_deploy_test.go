@@ -86,6 +86,7 @@ func TestSubscribe_AbandonedNameIsAConflict(t *testing.T) {
 
 		apptest.Idle(12*time.Minute, a)
 		apptest.Equal(a, "conflicts", a.Stats().Conflicts, 1)
+		a.WantLog("RenamedFrom repeats")
 	})
 }
 
