@@ -139,7 +139,7 @@ func (r auditReport) print(out cli.Output) {
 		{"incorrect balances", r.WrongBalance},
 		{"events waiting", r.OutboxWaiting},
 		{"outbox dead letters", r.OutboxDeadLetters},
-		{"inbox dead letters", r.InboxDeadLetters},
+		{"inbox dead letters + lost records", r.InboxDeadLetters},
 		{"notifications pending", r.NotificationsPending},
 		{"notifications sent", r.NotificationsSent},
 		{"notifications rejected", r.NotificationsRejected},

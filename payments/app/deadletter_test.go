@@ -151,3 +151,26 @@ func TestDeadLetter_RedriveAppliesOnce(t *testing.T) {
 		t.Errorf("got %d notifications, want 1", got)
 	}
 }
+
+// The library reports a recreated topic, and work that no process runs, as conflicts with such IDs.
+func TestAudit_StrandedWorkIsNoDeadLetter(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	record := func(id retrytype.ID) {
+		if _, err := admin.New(w.system.Client()).RecordConflict(t.Context(), id, "test", "lost"); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	record("topic of merchant-credit")
+	record("subscription mail")
+	record("operation payout")
+	if got := w.audit().InboxDeadLetters; got != 0 {
+		t.Errorf("got %d dead letters, want none", got)
+	}
+
+	record("pay_unknown")
+	if got := w.audit().InboxDeadLetters; got != 1 {
+		t.Errorf("got %d, want 1 for the payment that the database lacks", got)
+	}
+}

@@ -247,7 +247,9 @@ func (r auditor) auditMissingRecords(ctx context.Context, report *AuditReport) e
 			return err
 		}
 		for _, conflict := range page.Items {
-			if conflict.Operation == "" { // the database has no such payment or refund
+			// A conflict about a queue has no operation either. Its ID is a phrase, such as "topic of mail".
+			aboutQueue := strings.Contains(string(conflict.ID), " ")
+			if conflict.Operation == "" && !aboutQueue { // the database has no such payment or refund
 				report.InboxDeadLetters++
 			}
 		}
