@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof"
@@ -52,5 +53,14 @@ func TestServe_ErrorOfPrepareIsCertain(t *testing.T) {
 		if problem, _ := idempotency.ParseProblem(w.Body.Bytes()); problem.Code != want {
 			t.Errorf("%v: got %s, want the code %s", cause, w.Body, want)
 		}
+	}
+}
+
+// An application may use this code for any limit, such as the number of attempts to pay.
+func TestProblem_LimitExceededClaimsNoAmount(t *testing.T) {
+	t.Parallel()
+	problem := idempotency.ProblemOf(retrytype.Reject(retrytype.CodeLimitExceeded, "too many attempts", nil))
+	if strings.Contains(problem.Title, "amount") {
+		t.Errorf("got the title %q for a limit on attempts", problem.Title)
 	}
 }

@@ -60,7 +60,7 @@ var problemKinds = map[retrytype.Code]struct {
 	retrytype.CodeResultExpired: {410, "The request succeeded, but its result has expired"},
 	retrytype.CodeTooLarge:      {413, "The request body is too large"},
 	retrytype.CodeKeyReused:     {422, "The idempotency key was used for a different request"},
-	retrytype.CodeLimitExceeded: {422, "The requested amount exceeds the available amount"},
+	retrytype.CodeLimitExceeded: {422, "The request exceeds a limit"},
 	retrytype.CodeRateLimited:   {429, "Too many requests"},
 	retrytype.CodePermanent:     {500, "Internal server error"},
 	retrytype.CodeMisconfigured: {500, "The server is misconfigured"},
