@@ -96,10 +96,10 @@ func TestRequest_ExplainsWhyWorkWasLate(t *testing.T) {
 		delay    time.Duration // of the start
 		wait     func(*shop)
 	}{
-		{want: "4 attempts failed over 20 min.", failures: 4, wait: func(s *shop) { s.runMail(4) }},
-		{want: "the application had scheduled it for 20 min later.", delay: late, wait: func(s *shop) { s.clock.Advance(late) }},
-		{want: "it waited 20 min for a worker", wait: func(s *shop) { s.clock.Advance(late) }},
-		{want: "its queue was paused for 15 min, and it waited 5 min", wait: func(s *shop) {
+		{want: "It was delayed because 4 attempts failed over 20 min.", failures: 4, wait: func(s *shop) { s.runMail(4) }},
+		{want: "It was delayed because the application had scheduled it for 20 min later.", delay: late, wait: func(s *shop) { s.clock.Advance(late) }},
+		{want: "It was delayed because it waited 20 min for a worker", wait: func(s *shop) { s.clock.Advance(late) }},
+		{want: "It succeeded after 20 min, because its queue was paused for 15 min, and it waited 5 min", wait: func(s *shop) {
 			s.submit(s.Admin, command(admin.Pause, "operation/mail"), admin.Done)
 			s.submit(s.Admin, command(admin.Pause, "operation/pay"), admin.Done)
 			s.clock.Advance(15 * time.Minute)
@@ -111,7 +111,7 @@ func TestRequest_ExplainsWhyWorkWasLate(t *testing.T) {
 		id := s.startMail(s.flakyMail(&c.failures), retryproof.At(s.clock.Now().Add(c.delay)))
 		c.wait(s)
 		s.runMail(1)
-		wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200, "No further attempt follows.", "It succeeded after 20 min, because "+c.want)
+		wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200, "No further attempt follows.", c.want)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestRequest_DoesNotTakeDoubtForASlowAttempt(t *testing.T) {
 	id := s.unknown("ann", "k")
 	s.clock.Advance(3 * time.Hour)
 	s.submit(s.Admin, resolution("SUCCEEDED", `{"id": "ch_1"}`, id), admin.Done)
-	equal(t, "delay", s.request(id).Delay, "It succeeded after 3 h, because its outcome was not known for 3 h.")
+	equal(t, "delay", s.request(id).Delay, "It was delayed because its outcome was not known for 3 h.")
 }
 
 func TestNext_NeedsAnOperatorOnlyIfTheServiceHasStopped(t *testing.T) {

@@ -156,6 +156,11 @@ func explainDelay(r *Request, attempts []scheduler.Attempt, pauses []Evidence) s
 	if len(causes) == 0 {
 		return ""
 	}
+
+	// A cause that took all of the time already states the total.
+	if len(causes) == 1 && strings.Contains(causes[0], " "+span(total)) {
+		return fmt.Sprintf("It was delayed because %s.", causes[0])
+	}
 	return fmt.Sprintf("It succeeded after %s, because %s.", span(total), strings.Join(causes, ", and "))
 }
 
