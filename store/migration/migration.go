@@ -105,6 +105,9 @@ func (c Config) validate() error {
 	case !validNamespace.MatchString(c.Namespace):
 		return fmt.Errorf("migration: namespace %q must be a lower-case identifier of at most 41 characters",
 			c.Namespace)
+	case c.Dialect == "postgres" && strings.HasPrefix(c.Namespace, "pg_"),
+		c.Dialect == "sqlite" && strings.HasPrefix(c.Namespace, "sqlite_"):
+		return fmt.Errorf("migration: namespace %q begins with a prefix that %s reserves", c.Namespace, c.Dialect)
 	}
 	return sqltable.CheckFeatures(c.Features)
 }

@@ -50,6 +50,8 @@ func TestGenerate_RejectsInvalidConfig(t *testing.T) {
 		{Dialect: "mysql", Format: "flyway"},
 		{Dialect: "sqlite", GlobalKeyspace: "settings"},
 		{Dialect: "mysql", Namespace: "a; b"},
+		{Dialect: "postgres", Namespace: "pg_x"},
+		{Dialect: "sqlite", Namespace: "sqlite_"},
 		{Dialect: "mysql", Features: []store.Feature{"key"}},
 	} {
 		if _, err := migration.Generate(config); err == nil {
