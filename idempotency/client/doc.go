@@ -34,6 +34,7 @@
 //
 // A kept key is reused only under the same intent name or Idempotency-Key header. A request with
 // neither gets an error with the outcome Unknown in place of the responses marked *; see [Transport].
+// Its key is released after a 4xx that leaves no doubt, so that [Transport.Pending] does not list it.
 //
 // After a key is released, the next use of the intent generates a new one. "State" is the "state"
 // member of a JSON object in the first 64 KiB of a body without Content-Encoding. Every 5xx is an
