@@ -206,11 +206,15 @@ func (r *replica) sendEmail(ctx context.Context, in order) error {
 		index = len(f.calls)
 		f.calls = append(f.calls, call{by: r, began: time.Now()})
 	})
+	switchedBefore := w.switchedOver.Load()
 	result, err := r.payAndMail(ctx, j)
 
 	r.maybeFail()
 	w.log(j.Job, "%s: the attempt ends, %s (%v)", r, result, err)
-	j.note(func(f *facts) { f.calls[index].result = result })
+	j.note(func(f *facts) {
+		f.calls[index].result = result
+		f.calls[index].mayRerun = err == nil && !switchedBefore
+	})
 	r.frozen.wait()
 	if result == callInDoubt && w.fault(panickingCode, 20) {
 		panic(plannedPanic)
@@ -268,6 +272,15 @@ func (v view) usedAttempts() (n int) {
 	return n
 }
 
+// reruns returns 1 if a switchover may have come between a run's start and the commit of its success.
+// The job then runs again, and JobConfig.MaxAttempts does not count the first run.
+func (v view) reruns() int {
+	if v.world.switchedOver.Load() && slices.ContainsFunc(v.calls, func(c call) bool { return c.mayRerun }) {
+		return 1
+	}
+	return 0
+}
+
 func (v view) repliedCalls() (n int) {
 	for _, c := range v.calls {
 		if c.result == callReplied {
@@ -290,7 +303,7 @@ func (v view) checkEmailAttempt(ctx context.Context, r *replica, in order) *prob
 		return nil
 	case v.count(started) == 0:
 		return broken(unwanted, "it runs, although no Start has committed")
-	case v.usedAttempts() >= w.mailing.attemptLimit():
+	case v.usedAttempts()-v.reruns() >= w.mailing.attemptLimit():
 		return broken(doubled, "it runs after %d attempts", v.usedAttempts())
 	case w.realTime, !r.undisturbedSince(time.Now().Add(-time.Second)):
 		return nil // the remaining rules need a process that can tell the time
@@ -301,6 +314,9 @@ func (v view) checkEmailAttempt(ctx context.Context, r *replica, in order) *prob
 	}
 
 	for _, c := range v.calls {
+		if c.mayRerun && w.switchedOver.Load() {
+			continue
+		}
 		needsNoRetry := c.result == callRunning || c.result == callReplied
 		if needsNoRetry && c.by.undisturbedSince(c.began.Add(-20*time.Second)) {
 			return broken(doubled, "it runs again, although the attempt of the healthy %s has not failed", c.by)

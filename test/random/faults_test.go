@@ -79,6 +79,7 @@ func (w *world) switchOver() {
 	time.Sleep(2 * time.Second)
 
 	w.log("", "SWITCHOVER")
+	w.switchedOver.Store(true)
 	w.promote(w.database.primary.Load().database)
 	w.awaitDiscovery()
 

@@ -92,6 +92,7 @@ type call struct {
 	began, ended time.Time
 	result       callResult
 	waits        bool // the provider has replied that it waits for the buyer
+	mayRerun     bool // a job has returned nil from a run that began before any switchover
 }
 
 // callResult is what a call has told its process.

@@ -40,6 +40,8 @@ type world struct {
 	lastBeat   atomic.Pointer[time.Time]
 	wasSilent  atomic.Bool // no heartbeat has reached the database for a minute
 
+	switchedOver atomic.Bool
+
 	settings  settings
 	sites     []site
 	database  *server // of the first site
