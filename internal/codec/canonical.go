@@ -186,7 +186,7 @@ func (c *canonicalizer) leaf(v any) any {
 // withoutMarshaler returns a scalar or a slice of bytes in a type that has no marshal method.
 func withoutMarshaler(v reflect.Value) any {
 	switch {
-	case !isMarshaler(v.Type()):
+	case !isMarshaler(v.Type()) && checkNewMethods(v.Type()) == nil:
 	case v.Kind() == reflect.String:
 		return v.String()
 	case v.Kind() == reflect.Slice:

@@ -1,0 +1,132 @@
+package codec_test
+
+import (
+	"encoding/json"
+	"math/big"
+	"net/netip"
+	"reflect"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/codec"
+)
+
+// appended is encoded as text by Go 1.27, and as an empty object by Go 1.26.
+type appended struct {
+	Cents int `json:"-"`
+}
+
+func (a appended) AppendText(text []byte) ([]byte, error) {
+	return strconv.AppendInt(text, int64(a.Cents), 10), nil
+}
+
+// date overrides MarshalText, but as a map key Go 1.27 encodes it with the AppendText of time.Time.
+type date struct{ time.Time }
+
+func (d date) MarshalText() ([]byte, error) { return []byte(d.Format(time.DateOnly)), nil }
+
+// withTag returns a struct with one field. go vet would report some of the tags in a declaration.
+func withTag(tag string) reflect.Type {
+	field := reflect.StructField{
+		Name: "Price",
+		Type: reflect.TypeFor[struct{ Cents int }](),
+		Tag:  reflect.StructTag("json:" + strconv.Quote(tag)),
+	}
+	return reflect.StructOf([]reflect.StructField{field})
+}
+
+func TestCheck_RejectsWhatGoReleasesEncodeDifferently(t *testing.T) {
+	t.Parallel()
+	for name, err := range map[string]error{
+		"only AppendText":      codec.Check[struct{ Amount appended }](),
+		"as a map key":         codec.Check[map[appended]string](),
+		"inherited AppendText": codec.Check[map[date]string](),
+		"option embed":         codec.CheckType(withTag(",embed")),
+		"embed among options":  codec.CheckType(withTag(",omitzero,embed")),
+		"option format":        codec.CheckType(withTag("price,format:units")),
+		"symbol in the name":   codec.CheckType(withTag("price€")),
+		"quote in the name":    codec.CheckType(withTag("buyer's")),
+	} {
+		if err == nil {
+			t.Errorf("%s was accepted", name)
+		}
+	}
+
+	for _, tag := range []string{"", "embed", "format:x", "-,", "prix_été.2", "$ref,omitempty", ",inline"} {
+		if err := codec.CheckType(withTag(tag)); err != nil {
+			t.Errorf("tag %q: %v", tag, err)
+		}
+	}
+}
+
+func TestCheck_RejectsMethodInheritedThroughPointer(t *testing.T) {
+	t.Parallel()
+	type payout struct {
+		*big.Int
+		To string
+	}
+	type reminder struct {
+		*time.Time
+		To string
+	}
+
+	if codec.Check[payout]() == nil || codec.Check[reminder]() == nil {
+		t.Error("a type that would lose its recipient was accepted")
+	}
+}
+
+// The expected bytes are those of Go 1.26. A retry must still match its record after an upgrade of Go.
+func TestEncode_IsTheSameOnEveryGoRelease(t *testing.T) {
+	t.Parallel()
+	type wrapped struct{ netip.Addr }
+	type order struct {
+		Number  json.Number
+		Raw     json.RawMessage
+		At      time.Time
+		Big     *big.Int
+		Address wrapped
+		Keyed   map[netip.Addr]float32
+		Quoted  int64 `json:",string"`
+		Timeout time.Duration
+		Digest  [2]byte
+		Text    string
+	}
+	address := netip.MustParseAddr("192.0.2.1")
+	in := order{
+		Number:  "12.50",
+		Raw:     json.RawMessage(`{"b":1.0,"a":"\u003c"}`),
+		At:      time.Date(2026, 3, 1, 20, 0, 0, 0, time.UTC),
+		Big:     big.NewInt(90000),
+		Address: wrapped{address},
+		Keyed:   map[netip.Addr]float32{address: 0.1},
+		Quoted:  7,
+		Timeout: time.Second,
+		Digest:  [2]byte{1, 2},
+		Text:    "<é\u2028\b>",
+	}
+	roundTrip(t, in, `{"Number":12.50,"Raw":{"b":1.0,"a":"\u003c"},"At":"2026-03-01T20:00:00Z","Big":90000,`+
+		`"Address":"192.0.2.1","Keyed":{"192.0.2.1":0.1},"Quoted":"7","Timeout":1000000000,"Digest":[1,2],`+
+		`"Text":"<é\u2028\b>"}`)
+
+	in.Text = "<\xff>"
+	const want = `{"Address":"192.0.2.1","At":"2026-03-01T20:00:00Z","Big":9e4,"Digest":[1,2],` +
+		`"Keyed":{"192.0.2.1":1e-1},"Number":125e-1,"Quoted":7,"Raw":{"a":"<","b":1},"Text":"<` + "\ufffd" + `>","Timeout":1e9}`
+	if got, err := codec.Canonical(in); err != nil || string(got) != want {
+		t.Errorf("got %s, %v, want %s", got, err, want)
+	}
+}
+
+// cardNumber shows only its last digits in a log.
+type cardNumber string
+
+func (n cardNumber) AppendText(text []byte) ([]byte, error) {
+	return append(text, n[max(len(n)-4, 0):]...), nil
+}
+
+func TestCanonical_IgnoresMaskInsideEncryptedValue(t *testing.T) {
+	t.Parallel()
+	first := Sealed[cardNumber]{"4000000000004242"}
+	second := Sealed[cardNumber]{"5500000000004242"}
+	wantSameCanonical(t, first, second, false)
+}
