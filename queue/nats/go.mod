@@ -3,7 +3,7 @@ module github.com/retryproof/retryproof/queue/nats
 go 1.26.0
 
 require (
-	github.com/nats-io/nats.go v1.55.0
+	github.com/nats-io/nats.go v1.56.0
 	github.com/retryproof/retryproof v0.0.0
 )
 
