@@ -11,6 +11,7 @@ import (
 
 	"github.com/XSAM/otelsql"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/retryproof/retryproof/internal/testing/testservice"
@@ -44,6 +45,29 @@ func TestNewSQL_CopiesTheDialerThroughWrappers(t *testing.T) {
 	defer func() { _ = opaque.Close() }()
 	_, err = postgres.NewSQL(t.Context(), opaque, config)
 	wantNotDone(t, err, retrytype.CodeInvalid)
+}
+
+// pgx panics if the configuration of such a pool or connection is used to open another.
+func TestNew_NamesTheRemedyForConnect2(t *testing.T) {
+	t.Parallel()
+	withURL := installPostgres(t, postgres.Config{})
+	config := withURL
+	config.URL = ""
+
+	pool, err := pgxpool.New2(t.Context(), withURL.URL, pgxpool.Options{})
+	must(t, err)
+	t.Cleanup(pool.Close)
+
+	_, err = postgres.New(t.Context(), pool, config)
+	wantNotDone(t, err, retrytype.CodeInvalid)
+
+	for _, handle := range []*sql.DB{stdlib.OpenDB2(withURL.URL, stdlib.Options2{}), stdlib.OpenDBFromPool(pool)} {
+		t.Cleanup(func() { _ = handle.Close() })
+		_, err = postgres.NewSQL(t.Context(), handle, config)
+		wantNotDone(t, err, retrytype.CodeInvalid)
+
+		newSQLStore(t, handle, withURL)
+	}
 }
 
 func TestNewSQL_TestsThePoolerThroughAWrapper(t *testing.T) {
