@@ -14,6 +14,7 @@ func TestParse_ValidURLs(t *testing.T) {
 		"sqs://eu-central-1/events.fifo": {Region: "eu-central-1", Name: "events.fifo"},
 		"sqs:///events":                  {Name: "events"},
 		"sqs://eu-central-1":             {Region: "eu-central-1"},
+
 		"sqs://r/q?endpoint=http%3A%2F%2F127.0.0.1%3A1&wait=2": {Region: "r", Name: "q", Endpoint: "http://127.0.0.1:1", Options: map[string]string{"wait": "2"}},
 	} {
 		if want.Options == nil {

@@ -135,17 +135,19 @@ func (a *recipient) settings(t *testing.T) (env, flags []string) {
 	service := httptest.NewServer(a)
 	t.Cleanup(func() { _ = smtp.Close(); service.Close() })
 	public, private := pushtest.VAPIDKeys(t)
-	return []string{
-			"SSL_CERT_FILE=" + file("ca.pem",
-				pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.iPhone.Certificate().Raw})),
-			"APNS_URL=" + a.iPhone.URL, "APNS_KEY_FILE=" + file("key.p8", pushtest.AppleKey(t)), "APNS_KEY_ID=ABC123DEFG", "APNS_TEAM_ID=DEF123GHIJ", "APNS_TOPIC=" + pushtest.App,
-			"FCM_URL=" + a.android.URL, "FCM_CREDENTIALS_FILE=" + file("account.json", pushtest.NewGoogle(t).Account(t)),
-			"WEBPUSH_HOSTS=" + a.browser.Listener.Addr().String(), "VAPID_PUBLIC_KEY=" + public, "VAPID_PRIVATE_KEY=" + private, "VAPID_CONTACT=" + pushtest.Contact,
-			"SMTP_URL=smtp://" + mailServer.Addr().String(), "SMTP_FROM=Shop <shop@example.com>", "GATEWAY_URL=" + service.URL,
-		}, []string{
-			"--tokens", file("tokens.json",
-				[]byte(`{"`+recipientToken+`":"ann@example.com"}`)), "--psp", "emulator", "--push", "fcm,apns,webpush,smtp,gateway",
-		}
+	env = []string{
+		"SSL_CERT_FILE=" + file("ca.pem",
+			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.iPhone.Certificate().Raw})),
+		"APNS_URL=" + a.iPhone.URL, "APNS_KEY_FILE=" + file("key.p8", pushtest.AppleKey(t)), "APNS_KEY_ID=ABC123DEFG", "APNS_TEAM_ID=DEF123GHIJ", "APNS_TOPIC=" + pushtest.App,
+		"FCM_URL=" + a.android.URL, "FCM_CREDENTIALS_FILE=" + file("account.json", pushtest.NewGoogle(t).Account(t)),
+		"WEBPUSH_HOSTS=" + a.browser.Listener.Addr().String(), "VAPID_PUBLIC_KEY=" + public, "VAPID_PRIVATE_KEY=" + private, "VAPID_CONTACT=" + pushtest.Contact,
+		"SMTP_URL=smtp://" + mailServer.Addr().String(), "SMTP_FROM=Shop <shop@example.com>", "GATEWAY_URL=" + service.URL,
+	}
+	flags = []string{
+		"--tokens", file("tokens.json",
+			[]byte(`{"`+recipientToken+`":"ann@example.com"}`)), "--psp", "emulator", "--push", "fcm,apns,webpush,smtp,gateway",
+	}
+	return env, flags
 }
 
 // request sends an API request as the recipient and decodes the response.

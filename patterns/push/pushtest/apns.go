@@ -52,20 +52,21 @@ func ReadAPNs(r *http.Request) (Message, error) {
 	}
 
 	err = errors.Join(err, json.Unmarshal(data, &body))
-	return Message{
-			Tag:   r.Header.Get("Apns-Collapse-Id"),
-			Title: body.APS.Alert.Title,
-			Body:  body.APS.Alert.Body,
-		}, errors.Join(err, checkRules(map[string]bool{
-			"HTTP/2": r.ProtoMajor == 2,
-			"a POST to /3/device/TOKEN": r.Method == "POST" &&
-				r.URL.Path == "/3/device/"+IPhone,
-			"a bearer token in the Authorization header": bearer.MatchString(r.Header.Get("Authorization")),
-			"the app's bundle ID in apns-topic":          r.Header.Get("Apns-Topic") == App,
-			"apns-push-type: alert":                      r.Header.Get("Apns-Push-Type") == "alert",
-			"an apns-collapse-id of at most 64 bytes":    len(r.Header.Get("Apns-Collapse-Id")) <= 64,
-			"a payload of at most 4096 bytes":            len(data) <= 4096,
-		}))
+	message := Message{
+		Tag:   r.Header.Get("Apns-Collapse-Id"),
+		Title: body.APS.Alert.Title,
+		Body:  body.APS.Alert.Body,
+	}
+	return message, errors.Join(err, checkRules(map[string]bool{
+		"HTTP/2": r.ProtoMajor == 2,
+		"a POST to /3/device/TOKEN": r.Method == "POST" &&
+			r.URL.Path == "/3/device/"+IPhone,
+		"a bearer token in the Authorization header": bearer.MatchString(r.Header.Get("Authorization")),
+		"the app's bundle ID in apns-topic":          r.Header.Get("Apns-Topic") == App,
+		"apns-push-type: alert":                      r.Header.Get("Apns-Push-Type") == "alert",
+		"an apns-collapse-id of at most 64 bytes":    len(r.Header.Get("Apns-Collapse-Id")) <= 64,
+		"a payload of at most 4096 bytes":            len(data) <= 4096,
+	}))
 }
 
 // checkRules returns an error that lists the push provider's requirements that a request violates.

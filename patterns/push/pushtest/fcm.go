@@ -82,17 +82,18 @@ func ReadFCM(r *http.Request) (Message, error) {
 
 	err = errors.Join(err, json.Unmarshal(data, &body))
 	m := body.Message
-	return Message{
-			Tag:   m.Android.Notification.Tag,
-			Title: m.Notification.Title,
-			Body:  m.Notification.Body,
-		}, errors.Join(err, checkRules(map[string]bool{
-			"a POST to the project's messages:send path": r.Method == "POST" &&
-				r.URL.Path == "/v1/projects/shop/messages:send",
-			"an OAuth access token as the bearer token": strings.HasPrefix(r.Header.Get("Authorization"), "Bearer t"),
-			"the device's registration token":           m.Token == Android,
-			"a body of at most 4096 bytes":              len(data) <= 4097, // plus a newline
-			"the same value in collapse_key, tag and apns-collapse-id": m.Android.CollapseKey == m.Android.Notification.Tag &&
-				m.Apns.Headers["apns-collapse-id"] == m.Android.Notification.Tag,
-		}))
+	message := Message{
+		Tag:   m.Android.Notification.Tag,
+		Title: m.Notification.Title,
+		Body:  m.Notification.Body,
+	}
+	return message, errors.Join(err, checkRules(map[string]bool{
+		"a POST to the project's messages:send path": r.Method == "POST" &&
+			r.URL.Path == "/v1/projects/shop/messages:send",
+		"an OAuth access token as the bearer token": strings.HasPrefix(r.Header.Get("Authorization"), "Bearer t"),
+		"the device's registration token":           m.Token == Android,
+		"a body of at most 4096 bytes":              len(data) <= 4097, // plus a newline
+		"the same value in collapse_key, tag and apns-collapse-id": m.Android.CollapseKey == m.Android.Notification.Tag &&
+			m.Apns.Headers["apns-collapse-id"] == m.Android.Notification.Tag,
+	}))
 }
