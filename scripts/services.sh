@@ -756,7 +756,7 @@ start_regions() {
 build_vitess() (
   export GOWORK=off CGO_ENABLED=0 GOBIN=$1.part
   cd / && cd "$(go mod download -json "vitess.io/vitess@$VITESS_VERSION" | sed -n 's/.*"Dir": "\(.*\)",/\1/p')" &&
-    go install -trimpath -ldflags='-s -w' ./go/cmd/{vtgate,vttablet,vtctld,vtctldclient} && mv "$1.part" "$1"
+    "$repo/scripts/tool.sh" go install -trimpath -ldflags='-s -w' ./go/cmd/{vtgate,vttablet,vtctld,vtctldclient} && mv "$1.part" "$1"
 )
 
 start_vitess() {

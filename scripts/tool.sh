@@ -1,7 +1,10 @@
 #!/usr/bin/env bash
 # Runs the pinned version of a development tool.
 #
-#   scripts/tool.sh gotestsum|golangci-lint|actionlint|gremlins|apidiff|govulncheck [ARG]...
+#   scripts/tool.sh gotestsum|golangci-lint|actionlint|gremlins|apidiff|govulncheck|go [ARG]...
+#
+# go is Go 1.26, the oldest supported release, which is downloaded if you have another. It builds the programs of
+# other projects that need it. golangci-lint and apidiff use it too, because their results depend on the release.
 #
 # A binary on PATH is used if it has the pinned version. Otherwise the tool is installed once in
 # ${XDG_CACHE_HOME:-~/.cache}/retryproof, so it never appears in a go.mod. To use another binary,
@@ -9,7 +12,14 @@
 set -euo pipefail
 
 name=${1:-}
+if [[ $name =~ ^(go|golangci-lint|apidiff)$ && $(go env GOVERSION) != go1.26.* ]]; then
+  export GOTOOLCHAIN=go1.26.8
+fi
+
 case $name in
+go)
+  exec "$@"
+  ;;
 gotestsum)
   package=gotest.tools/gotestsum version=1.13.0 binary=${GOTESTSUM:-}
   ;;

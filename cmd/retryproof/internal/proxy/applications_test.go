@@ -68,7 +68,9 @@ func TestPocketBase_FailingHookCreatesOneRecord(t *testing.T) {
 
 	bin, _ := filepath.Abs("../../../../bin/pocketbase-" + pocketBaseVersion)
 	if _, err := os.Stat(bin + "/base"); err != nil {
-		install := exec.CommandContext(t.Context(), "go", "install", "-ldflags=-s -w", "github.com/pocketbase/pocketbase/examples/base@"+pocketBaseVersion)
+		// This version crashes at start-up if it is built with Go 1.27, so the script selects Go 1.26.
+		install := exec.CommandContext(t.Context(), "../../../../scripts/tool.sh", "go", "install",
+			"-ldflags=-s -w", "github.com/pocketbase/pocketbase/examples/base@"+pocketBaseVersion)
 		install.Env = append(os.Environ(), "GOWORK=off", "GOBIN="+bin)
 		if output, err := install.CombinedOutput(); err != nil {
 			testservice.Missing(t, "PocketBase", string(output))
