@@ -18,11 +18,12 @@ concurrency:
 
 jobs:
   test:
-    name: Go only (${{ matrix.os }})
+    name: Go only (${{ matrix.os }}, Go ${{ matrix.go }})
     strategy:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04, macos-15]
+        go: ["1.26", stable] # the oldest supported release, and the newest
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     env:
@@ -33,7 +34,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
         with:
-          go-version: "1.26"
+          go-version: ${{ matrix.go }}
           cache-dependency-path: "**/go.sum"
       - run: scripts/test.sh
       - name: Check that the code and its tests compile for Windows
@@ -57,11 +58,12 @@ jobs:
 
   # Together, these jobs run what scripts/test.sh --all runs. A test in internal/testing/tidy checks that.
   groups:
-    name: ${{ matrix.name }}
+    name: ${{ matrix.part.name }} (Go ${{ matrix.go }})
     strategy:
       fail-fast: false
       matrix:
-        include:
+        go: ["1.26", "1.27"]
+        part:
           # These groups are one run of the Go tests, and some tests need a server and a browser at once.
           - name: Real servers, browser and race detector
             groups: go,long,services,browser,interop,race
@@ -82,10 +84,10 @@ jobs:
             groups: lint
             minutes: 60
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.minutes }}
+    timeout-minutes: ${{ matrix.part.minutes }}
     # scripts/services.sh installs the servers from Debian's packages, which requires root.
     container:
-      image: golang:1.26-bookworm
+      image: golang:${{ matrix.go }}-bookworm
       options: --init --shm-size=1g
     env:
       GOFLAGS: -buildvcs=false # the checkout belongs to another user
@@ -101,7 +103,7 @@ jobs:
           path: |
             /go/pkg/mod
             ~/.cache
-          # A key cannot contain the commas of matrix.groups.
+          # A key cannot contain the commas of matrix.part.groups.
           key: groups-${{ strategy.job-index }}-${{ hashFiles('**/go.sum', 'scripts/tool.sh') }}
           restore-keys: groups-${{ strategy.job-index }}-
       - run: apt-get update && apt-get install -y --no-install-recommends python3-pip python3-venv
@@ -110,7 +112,7 @@ jobs:
         with:
           micromamba-version: 2.3.2-0
           init-shell: none
-      - run: scripts/test.sh --only ${{ matrix.groups }}
+      - run: scripts/test.sh --only ${{ matrix.part.groups }}
 
   weekly:
     name: Weekly (${{ matrix.group }})
