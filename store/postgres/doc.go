@@ -1,5 +1,5 @@
 // Package postgres is the PostgreSQL store. Use [New] with a pgx pool, [NewSQL] with database/sql,
-// or [Open] with a URL. It needs PostgreSQL 14 or later.
+// or [Open] with a URL. It needs PostgreSQL 15 or later.
 //
 // Opening the store is stable; the rest of the API is for driver authors, and may change in a minor
 // release.
