@@ -251,7 +251,11 @@ func eachFieldInMemory(v reflect.Value, visit func(name string, value reflect.Va
 		if name == "" || name == "-" {
 			name = field.Name
 		}
-		readable := reflect.NewAt(field.Type, value.Addr().UnsafePointer()).Elem()
-		visit(name, readable)
+		visit(name, writable(value))
 	}
+}
+
+// writable returns the field of an addressable struct in a form that can be used even if it is unexported.
+func writable(field reflect.Value) reflect.Value {
+	return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem()
 }

@@ -10,8 +10,8 @@ import (
 
 // checkEmbedded rejects a struct with several fields that inherits its marshal method from an
 // embedded one, such as time.Time, because the other fields would be lost. Reflection cannot tell
-// an inherited method from a declared one, so it compares the encodings of the zero values. If
-// those are random, it rejects the struct in either case.
+// an inherited method from a declared one, so it compares the encodings of a made-up struct and of its
+// field. If those are random, it rejects the struct in either case.
 //
 // hasMethod reports whether a type has the method, and encode calls it. If the method is one that only
 // Go 1.27 calls, older calls the one that Go 1.26 uses instead. Otherwise older is encode.
@@ -37,6 +37,12 @@ func checkEmbedded(t reflect.Type, hasMethod func(reflect.Type) bool, encode, ol
 			return fmt.Errorf("type %v inherits a method of its embedded field %s, which Go 1.27 calls instead of "+
 				"its own marshal method; give that field a name", t, field.Name)
 		}
+		if field.Type.Kind() == reflect.Pointer && decodingPanics(outer) {
+			return fmt.Errorf("type %v cannot be decoded while its embedded pointer %s is nil; give that field a name", t, field.Name)
+		}
+
+		// t only wraps the field, which may itself have inherited the method.
+		return checkEmbedded(indirect(field.Type), hasMethod, encode, older)
 	}
 	return nil
 }
@@ -45,13 +51,38 @@ func checkEmbedded(t reflect.Type, hasMethod func(reflect.Type) bool, encode, ol
 // pointer, newEmbedding allocates it, so that its methods can be called.
 func newEmbedding(t reflect.Type, field reflect.StructField) (outer, inner any) {
 	whole := reflect.New(t)
-	address := whole.Elem().FieldByIndex(field.Index).Addr().UnsafePointer()
-	part := reflect.NewAt(field.Type, address) // the field may be unexported
-	if field.Type.Kind() == reflect.Pointer {
-		part = part.Elem()
-		part.Set(reflect.New(field.Type.Elem()))
+	part := writable(whole.Elem().FieldByIndex(field.Index))
+	if part.Kind() != reflect.Pointer {
+		return whole.Interface(), part.Addr().Interface()
 	}
+	part.Set(reflect.New(field.Type.Elem()))
 	return whole.Interface(), part.Interface()
+}
+
+// withScalarsSet returns a copy of the struct that pointer points to, whose own scalar fields are not zero.
+func withScalarsSet(pointer any) any {
+	copied := pointerToCopy(reflect.ValueOf(pointer).Elem())
+	for field, value := range copied.Elem().Fields() {
+		switch {
+		case field.Anonymous:
+		case value.Kind() == reflect.String:
+			writable(value).SetString("text")
+		case value.Kind() == reflect.Bool:
+			writable(value).SetBool(true)
+		case value.CanInt(), value.CanUint():
+			writable(value).Set(reflect.ValueOf(1).Convert(field.Type))
+		}
+	}
+	return copied.Interface()
+}
+
+// decodingPanics reports whether decoding the JSON of the value that pointer points to panics.
+func decodingPanics(pointer any) (panics bool) {
+	defer func() { panics = recover() != nil }()
+
+	data, _ := marshal(pointer) // after an error, the decoder rejects the empty data
+	_ = json.Unmarshal(data, reflect.New(reflect.TypeOf(pointer).Elem()).Interface())
+	return false
 }
 
 // mayShareMethod reports whether outer has the same encoding as inner, or the encoding of inner is random.
@@ -63,8 +94,11 @@ func mayShareMethod(encode encoder, outer, inner any) bool {
 	}
 
 	data := try(inner)
-	random := !bytes.Equal(data, try(inner))
-	return random || bytes.Equal(data, try(outer))
+	if random := !bytes.Equal(data, try(inner)); random {
+		return true
+	}
+	// A declared method may add the other fields only if they are set, or only if they are not.
+	return bytes.Equal(data, try(outer)) && bytes.Equal(data, try(withScalarsSet(outer)))
 }
 
 func marshalJSON(pointer any) ([]byte, error) { return pointer.(json.Marshaler).MarshalJSON() }

@@ -48,6 +48,12 @@ func checkTag(t reflect.Type, field reflect.StructField) error {
 			t, field.Name, name)
 	}
 
+	// Neither release can call the methods of an unexported field. Go 1.27 then drops the field.
+	hasMethods := isMarshaler(field.Type) || isUnmarshaler(field.Type) || implements[interface{ IsZero() bool }](field.Type)
+	if name != "" && !field.IsExported() && hasMethods {
+		return fmt.Errorf("unexported field %v.%s would not be stored; give it an exported name", t, field.Name)
+	}
+
 	// On Go 1.27, embed can drop fields, and format makes the struct impossible to encode.
 	for option := range strings.SplitSeq(options, ",") {
 		if option == "embed" || strings.HasPrefix(option, "format:") {

@@ -2,10 +2,12 @@ package codec_test
 
 import (
 	"encoding/json"
+	"errors"
 	"math/big"
 	"net/netip"
 	"reflect"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,6 +28,23 @@ type date struct{ time.Time }
 
 func (d date) MarshalText() ([]byte, error) { return []byte(d.Format(time.DateOnly)), nil }
 
+// endpoint adds its port to the text of its address, but Go 1.27 calls the AppendText of netip.Addr.
+type endpoint struct {
+	netip.Addr
+	Port int `json:"-"`
+}
+
+func (e endpoint) MarshalText() ([]byte, error) {
+	if e.Port == 0 {
+		return e.Addr.MarshalText()
+	}
+	return []byte(e.String() + " " + strconv.Itoa(e.Port)), nil
+}
+
+type optional struct{ Cents int }
+
+func (o optional) IsZero() bool { return o.Cents == 0 }
+
 // withTag returns a struct with one field. go vet would report some of the tags in a declaration.
 func withTag(tag string) reflect.Type {
 	field := reflect.StructField{
@@ -39,14 +58,21 @@ func withTag(tag string) reflect.Type {
 func TestCheck_RejectsWhatGoReleasesEncodeDifferently(t *testing.T) {
 	t.Parallel()
 	for name, err := range map[string]error{
-		"only AppendText":      codec.Check[struct{ Amount appended }](),
-		"as a map key":         codec.Check[map[appended]string](),
-		"inherited AppendText": codec.Check[map[date]string](),
-		"option embed":         codec.CheckType(withTag(",embed")),
-		"embed among options":  codec.CheckType(withTag(",omitzero,embed")),
-		"option format":        codec.CheckType(withTag("price,format:units")),
-		"symbol in the name":   codec.CheckType(withTag("price€")),
-		"quote in the name":    codec.CheckType(withTag("buyer's")),
+		"only AppendText":                  codec.Check[struct{ Amount appended }](),
+		"as a map key":                     codec.Check[map[appended]string](),
+		"inherited AppendText":             codec.Check[map[date]string](),
+		"AppendText of an inner embedding": codec.Check[[]struct{ endpoint }](),
+		"MarshalText that agrees at zero":  codec.Check[[]endpoint](),
+		"float key":                        codec.Check[map[float64]int](),
+		"untyped key":                      codec.Check[map[any]int](),
+		"unexported with a method": codec.Check[struct {
+			optional `json:"amount,omitzero"`
+		}](),
+		"option embed":        codec.CheckType(withTag(",embed")),
+		"embed among options": codec.CheckType(withTag(",omitzero,embed")),
+		"option format":       codec.CheckType(withTag("price,format:units")),
+		"symbol in the name":  codec.CheckType(withTag("price€")),
+		"quote in the name":   codec.CheckType(withTag("buyer's")),
 	} {
 		if err == nil {
 			t.Errorf("%s was accepted", name)
@@ -60,19 +86,48 @@ func TestCheck_RejectsWhatGoReleasesEncodeDifferently(t *testing.T) {
 	}
 }
 
-func TestCheck_RejectsMethodInheritedThroughPointer(t *testing.T) {
+// money declares its encoding, which is that of its embedded pointer while the scale is zero.
+type money struct {
+	*big.Int
+	Scale int
+}
+
+func (m money) MarshalJSON() ([]byte, error) {
+	return []byte(m.String() + strings.Repeat("0", m.Scale)), nil
+}
+
+// wei inherits its encoding, and allocates its embedded pointer for decoding.
+type wei struct{ *big.Int }
+
+func (w *wei) UnmarshalJSON(data []byte) error {
+	w.Int = new(big.Int)
+	return w.Int.UnmarshalJSON(data)
+}
+
+func TestCheck_FollowsInheritedMethods(t *testing.T) {
 	t.Parallel()
 	type payout struct {
 		*big.Int
 		To string
 	}
 	type reminder struct {
-		*time.Time
+		time.Time
 		To string
 	}
 
-	if codec.Check[payout]() == nil || codec.Check[reminder]() == nil {
-		t.Error("a type that would lose its recipient was accepted")
+	for name, err := range map[string]error{
+		"through a pointer":        codec.Check[payout](),
+		"through two structs":      codec.Check[[]struct{ reminder }](),
+		"binary through two":       codec.Check[struct{ reminder }](),
+		"decoder of a nil pointer": codec.Check[struct{ *big.Int }](),
+	} {
+		if err == nil {
+			t.Errorf("%s was accepted", name)
+		}
+	}
+
+	if err := errors.Join(codec.Check[money](), codec.Check[wei]()); err != nil {
+		t.Error(err)
 	}
 }
 
