@@ -53,11 +53,15 @@ func decodeColumn(typeName string, value driver.Value, dest any) (decoded bool, 
 	if known, ok := types.TypeForName(strings.ToLower(typeName)); ok {
 		oid = known.OID
 	}
-	if value == nil {
+	switch value := value.(type) {
+	case nil:
 		return true, types.Scan(oid, pgtype.TextFormatCode, nil, dest)
-	}
-	if text, ok := value.(string); ok {
-		return true, types.Scan(oid, pgtype.TextFormatCode, []byte(text), dest)
+	case string:
+		return true, types.Scan(oid, pgtype.TextFormatCode, []byte(value), dest)
+	case []byte:
+		if oid != pgtype.ByteaOID { // JSON or XML
+			return true, types.Scan(oid, pgtype.TextFormatCode, value, dest)
+		}
 	}
 
 	// The driver has already decoded this value. Unlike a nil buffer, an empty one cannot be taken for NULL.

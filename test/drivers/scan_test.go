@@ -70,11 +70,13 @@ func (l *scanLog) Scan(value any) error {
 type (
 	pgxInt   struct{ Value pgtype.Int8 }
 	pgxFloat struct{ Value pgtype.Float8 }
+	pgxText  struct{ Value pgtype.Text }
 	pgxTime  struct{ Value pgtype.Timestamptz }
 )
 
 func (d *pgxInt) ScanInt64(v pgtype.Int8) error               { d.Value = v; return nil }
 func (d *pgxFloat) ScanFloat64(v pgtype.Float8) error         { d.Value = v; return nil }
+func (d *pgxText) ScanText(v pgtype.Text) error               { d.Value = v; return nil }
 func (d *pgxTime) ScanTimestamptz(v pgtype.Timestamptz) error { d.Value = v; return nil }
 
 // everyDestination returns pointers to zero values, and two destinations that cannot be used.
@@ -85,7 +87,7 @@ func everyDestination() []any {
 		new(pgtype.Array[string]), new(pgtype.FlatArray[byte]), new(pgtype.PreallocBytes),
 		new(pgtype.Range[int32]), new(pgtype.Range[time.Time]), new(pgtype.Multirange[pgtype.Range[int32]]),
 		new(price), new(*price), new(map[string]any), new(map[string]int64), new(json.RawMessage),
-		new(netip.Addr), new(netip.Prefix), new([16]byte), new(pgxInt), new(pgxFloat), new(pgxTime),
+		new(netip.Addr), new(netip.Prefix), new([16]byte), new(pgxInt), new(pgxFloat), new(pgxText), new(pgxTime),
 		new(string), new(int64), new(*int64), new(float64), new(bool), new([]byte), new(any),
 		new(time.Time), new(time.Duration), new(sql.NullString), new(scanLog), new(*scanLog),
 		nil, (*[]string)(nil),
