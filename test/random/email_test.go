@@ -78,6 +78,15 @@ func (w *world) rewindEmails() {
 	}
 }
 
+// noteSentEmails notes the emails that a switchover gives no reason to run again.
+func (w *world) noteSentEmails() {
+	for _, j := range w.mailing.jobs {
+		if w.view(j).record.State == retrytype.StateSucceeded {
+			j.note(func(f *facts) { f.sentBeforeSwitchover = true })
+		}
+	}
+}
+
 func (r *replica) defineEmail() {
 	w, s := r.world, r.world.mailing.settings
 	config := retryproof.JobConfig{
@@ -204,16 +213,15 @@ func (r *replica) sendEmail(ctx context.Context, in order) error {
 	var index int
 	j.note(func(f *facts) {
 		index = len(f.calls)
-		f.calls = append(f.calls, call{by: r, began: time.Now()})
+		f.calls = append(f.calls, call{by: r, began: time.Now(), claimedAt: r.claimTime(ctx)})
 	})
-	switchedBefore := w.switchedOver.Load()
 	result, err := r.payAndMail(ctx, j)
 
 	r.maybeFail()
 	w.log(j.Job, "%s: the attempt ends, %s (%v)", r, result, err)
 	j.note(func(f *facts) {
 		f.calls[index].result = result
-		f.calls[index].mayRerun = err == nil && !switchedBefore
+		f.calls[index].returnedNil = err == nil
 	})
 	r.frozen.wait()
 	if result == callInDoubt && w.fault(panickingCode, 20) {
@@ -272,10 +280,22 @@ func (v view) usedAttempts() (n int) {
 	return n
 }
 
-// reruns returns 1 if a switchover may have come between a run's start and the commit of its success.
-// The job then runs again, and JobConfig.MaxAttempts does not count the first run.
+// mayRerun reports whether a switchover may have come between the claim of a run and the commit of its
+// success. The job then runs again, unless the library knows that the switchover has lost nothing.
+func (v view) mayRerun(c call) bool {
+	p := v.world.switchedOver.Load()
+	if p == nil || !c.returnedNil || c.claimedAt.After(p.at) || v.sentBeforeSwitchover {
+		return false
+	}
+
+	// After a minute without a heartbeat, the library does not trust LosslessFailovers.
+	return !v.world.sawLosslessSwitchover(p.witnesses, p.at.Add(-time.Minute))
+}
+
+// reruns returns 1 if the job may run again after a switchover. JobConfig.MaxAttempts does not count
+// the run before.
 func (v view) reruns() int {
-	if v.world.switchedOver.Load() && slices.ContainsFunc(v.calls, func(c call) bool { return c.mayRerun }) {
+	if slices.ContainsFunc(v.calls, v.mayRerun) {
 		return 1
 	}
 	return 0
@@ -314,7 +334,7 @@ func (v view) checkEmailAttempt(ctx context.Context, r *replica, in order) *prob
 	}
 
 	for _, c := range v.calls {
-		if c.mayRerun && w.switchedOver.Load() {
+		if v.mayRerun(c) {
 			continue
 		}
 		needsNoRetry := c.result == callRunning || c.result == callReplied

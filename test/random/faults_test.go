@@ -71,6 +71,12 @@ func (w *world) emptyKeyStore() {
 	check(store.Empty(background, w.keyStore.primary.Load(), retryproof.Tables()))
 }
 
+// A promotion is a switchover that has happened.
+type promotion struct {
+	at        time.Time
+	witnesses []*replica // that were running shortly before
+}
+
 // switchOver promotes a standby that has every commit. An operator then says so, unless the shop has
 // declared it and its replicas were there to watch.
 func (w *world) switchOver() {
@@ -78,15 +84,13 @@ func (w *world) switchOver() {
 	witnesses, since := slices.Clone(w.replicas()), time.Now()
 	time.Sleep(2 * time.Second)
 
+	w.noteSentEmails()
 	w.log("", "SWITCHOVER")
-	w.switchedOver.Store(true)
+	w.switchedOver.Store(&promotion{at: time.Now(), witnesses: witnesses})
 	w.promote(w.database.primary.Load().database)
 	w.awaitDiscovery()
 
-	absent := slices.ContainsFunc(witnesses, func(r *replica) bool {
-		return r.stopping.Load() != nil || !r.undisturbedSince(since)
-	})
-	if w.settings.client.Topology.LosslessFailovers && !absent && slices.Equal(witnesses, w.replicas()) {
+	if w.sawLosslessSwitchover(witnesses, since) {
 		return
 	}
 
@@ -94,6 +98,15 @@ func (w *world) switchOver() {
 	if !w.insist(command(admin.NothingLost, "switchover")) {
 		w.violate(uselessAction, nil, "the operator cannot state that the switchover lost nothing")
 	}
+}
+
+// sawLosslessSwitchover reports whether the shop has declared its failovers lossless, and the witnesses
+// have been its only replicas, and healthy, since the given time.
+func (w *world) sawLosslessSwitchover(witnesses []*replica, since time.Time) bool {
+	absent := slices.ContainsFunc(witnesses, func(r *replica) bool {
+		return r.stopping.Load() != nil || !r.undisturbedSince(since)
+	})
+	return w.settings.client.Topology.LosslessFailovers && !absent && slices.Equal(witnesses, w.replicas())
 }
 
 func (w *world) planOutage(name string, down *spell, longest time.Duration) {

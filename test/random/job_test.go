@@ -82,6 +82,8 @@ type facts struct {
 	calledEarly bool   // an operator brought those forward, and the database has lost that too
 	reopened    bool   // the backup shows a failure, which an operator has since called again
 
+	sentBeforeSwitchover bool // the success of an email was stored by then
+
 	broken bool // it has violated a rule
 }
 
@@ -92,7 +94,9 @@ type call struct {
 	began, ended time.Time
 	result       callResult
 	waits        bool // the provider has replied that it waits for the buyer
-	mayRerun     bool // a job has returned nil from a run that began before any switchover
+
+	claimedAt   time.Time // of a job's run
+	returnedNil bool      // a job's run has succeeded
 }
 
 // callResult is what a call has told its process.

@@ -40,7 +40,7 @@ type world struct {
 	lastBeat   atomic.Pointer[time.Time]
 	wasSilent  atomic.Bool // no heartbeat has reached the database for a minute
 
-	switchedOver atomic.Bool
+	switchedOver atomic.Pointer[promotion] // nil before the switchover
 
 	settings  settings
 	sites     []site
