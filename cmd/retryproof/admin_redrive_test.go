@@ -21,6 +21,7 @@ import (
 	"github.com/retryproof/retryproof/extend"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -65,7 +66,16 @@ func redriveAll(t *testing.T, mode string, q queue.Queue, n int, send func(key, 
 	}
 	idInBody := func(m retryproof.Message) (string, error) { return string(m.Body), nil }
 	u.must(u.client.Subscribe("billing", handle, retryproof.SubscriptionConfig{MessageID: idInBody}))
-	u.must(q.Subscribe(t.Context(), "shop/billing"))
+
+	// A new Kafka broker has no group coordinator until shortly after the first request for one.
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
+		err = q.Subscribe(t.Context(), "shop/billing")
+		if retrytype.CodeOf(err) != retrytype.CodeUnavailable {
+			break
+		}
+	}
+	u.must(err)
+
 	for i := range n {
 		sent = append(sent, fmt.Sprint(n-i)) // so that the order of the IDs is not the right one
 		u.must(send("ann", sent[i]))
