@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
@@ -170,6 +171,7 @@ func (r *Runner) call(ctx context.Context, rec *engine.Record, repeat bool) (eng
 	ctx = r.limitSockets(ctx)
 	ctx, seen := watchSends(ctx)
 	reply, err := call(withAttempt(ctx, rec, rec.PublicState(), repeat), r.providerKey(rec.ID), in)
+	clip.ReadError(err) // a nil pointer must panic here, where the engine expects the call's panics
 
 	sent := seen()
 	sent.once = r.op.SendsOnce && !core.IsStated[*core.MayBeResent](err)

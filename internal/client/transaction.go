@@ -231,7 +231,8 @@ func (c *Client) join(ctx context.Context, tx any, opts store.TxOptions, fn TxFu
 	// Deferred, so that a panic that the outer function recovers cannot commit partial writes.
 	err := errNestedPanic
 	defer func() {
-		if _, duplicate := errors.AsType[*keyExists](err); err != nil && !duplicate {
+		_, duplicate := err.(*keyExists) //nolint:errorlint // unwrapping a nil pointer would panic too early
+		if err != nil && !duplicate {
 			state.failed.CompareAndSwap(nil, &err)
 		}
 	}()

@@ -1,6 +1,7 @@
 package clip
 
 import (
+	"errors"
 	"fmt"
 	"path"
 	"runtime"
@@ -24,4 +25,43 @@ func Panic(value any) string {
 		panicked = panicked || f.Function == "runtime.gopanic"
 	}
 	return message(fmt.Sprint(value), Reason/2) + ", at " + strings.Join(top, ", ") // leave room for the frames
+}
+
+// Recover guards a function that calls the application's code. Defer it with a pointer to that function's
+// error. After a panic, it sets *err to the result of convert, which gets the text of [Panic].
+//
+// An error that cannot be read counts as a panic too, because it would otherwise panic later, where
+// nothing recovers. Every other error stays as it is.
+func Recover(err *error, convert func(text string) error) {
+	if value := recover(); value != nil {
+		*err = convert(Panic(value))
+		return
+	}
+
+	defer func() {
+		if value := recover(); value != nil {
+			*err = convert("the returned error cannot be read, and may be a nil pointer: " + Panic(value))
+		}
+	}()
+	ReadError(*err)
+}
+
+// PanicError converts the text of a panic to a plain error, for [Recover].
+func PanicError(text string) error { return errors.New("panic: " + text) }
+
+// ReadError reads err and every error that it wraps. For most types, that panics if one is a nil pointer.
+func ReadError(err error) {
+	if err == nil {
+		return
+	}
+	_ = err.Error()
+
+	switch wrapper := err.(type) { //nolint:errorlint // each wrapped error is examined separately
+	case interface{ Unwrap() error }:
+		ReadError(wrapper.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, wrapped := range wrapper.Unwrap() {
+			ReadError(wrapped)
+		}
+	}
 }

@@ -287,11 +287,7 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 
 	// Turn a panic into an error. The action would otherwise stay queued, and panic again in every
 	// replica that picks it up.
-	defer func() {
-		if value := recover(); value != nil {
-			err = errors.New("panic: " + clip.Panic(value))
-		}
-	}()
+	defer clip.Recover(&err, clip.PanicError)
 
 	// The next two cases skip checkNotRevived, which rejects actions that a restore may have brought
 	// back. An erasure should run again after a restore. NothingLost and Moved make their own check:

@@ -474,10 +474,6 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec *Record, call Cal
 // withoutPanic turns a panic into an error. The input is stored, so in the background the panic
 // would recur after every restart.
 func withoutPanic(f func() (Finding, error)) (_ Finding, err error) {
-	defer func() {
-		if value := recover(); value != nil {
-			err = errors.New("panic: " + clip.Panic(value))
-		}
-	}()
+	defer clip.Recover(&err, clip.PanicError)
 	return f()
 }

@@ -21,7 +21,7 @@ var errRecordLocked = retrytype.Reject(retrytype.CodeInProgress, "another transa
 // Transition implements [RecordStore]: it changes the operation's state. The application's function
 // s.Commit, if set, runs in the same transaction.
 func (r *Records) Transition(ctx context.Context, s TransitionParams) (_ TransitionResult, err error) {
-	defer recoverHook(&err)
+	defer clip.Recover(&err, hookPanicked)
 	if s.Commit == nil {
 		return r.transition(ctx, s)
 	}
@@ -65,14 +65,10 @@ func (r *Records) transitionWithCommit(ctx context.Context, s TransitionParams) 
 	return result, nil
 }
 
-// recoverHook turns a panic of the application's code into its error. The input is stored, so the
-// panic would recur after every restart. Defer it outside the transaction, because store.Tx uses
+// hookPanicked turns a panic of the application's code into its error. The input is stored, so the
+// panic would recur after every restart. Recover outside the transaction, because store.Tx uses
 // panics for control flow.
-func recoverHook(err *error) {
-	if value := recover(); value != nil {
-		*err = hookFailed(errors.New("panic: " + clip.Panic(value)))
-	}
-}
+func hookPanicked(text string) error { return hookFailed(clip.PanicError(text)) }
 
 var errHalted = errors.New("the operation's Commit function must not commit or roll back the transaction " +
 	"that it is given, but did, so its writes may be partly saved; check them and fix the function, " +

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/failing"
@@ -82,7 +83,7 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 		request:  &r,
 	}
 	a.reinsert = func(ctx context.Context, _ *result) (err error) {
-		defer recoverHook(&err) // it may run in the background
+		defer clip.Recover(&err, hookPanicked) // it may run in the background
 		params := e.beginParams(a)
 		params.Replace = true // a failover can bring back the freed key of an earlier request
 		_, err = e.store.Begin(ctx, params)

@@ -9,6 +9,8 @@ import (
 	"context"
 	"strings"
 	"time"
+
+	"github.com/retryproof/retryproof/internal/clip"
 )
 
 // freeOrPostpone ends the attempt of a request that had no effect. It frees the key if it may, and
@@ -128,7 +130,7 @@ func (r *Records) ReleaseRecord(ctx context.Context, l ReleaseParams) (bool, err
 // freeKey replaces the record with a RELEASED one, under the conditions of [Records.ReleaseRecord],
 // and runs l.Abort in the same transaction. It reports whether the key is free.
 func (r *Records) freeKey(ctx context.Context, l ReleaseParams) (_ bool, err error) {
-	defer recoverHook(&err)
+	defer clip.Recover(&err, hookPanicked)
 	op := opOn("operation.release", l.RecordID, l.Now)
 	return update(ctx, r, op, l.RecordID, l.Abort, func(c *change) (bool, error) {
 		switch {

@@ -174,15 +174,20 @@ func (r *Relay) send(ctx context.Context, rows []Row) error {
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	return worker.Supervise(ctx, r.config.Clock, func() (err error) {
-		defer func() {
-			if value := recover(); value != nil {
-				err = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}
-			}
-		}()
+		defer clip.Recover(&err, func(text string) error {
+			return &retrytype.Error{Code: retrytype.CodeUnknown, Message: "Send panicked: " + text}
+		})
 		if r.local != nil {
 			return r.local.move(ctx, rows)
 		}
-		return r.queue(ctx, messagesOf(rows)...)
+		err = r.queue(ctx, messagesOf(rows)...)
+
+		// SendErrors does not wrap its elements, so Recover would not read them.
+		results, _ := errors.AsType[queue.SendErrors](err)
+		for _, result := range results {
+			clip.ReadError(result)
+		}
+		return err
 	})
 }
 

@@ -182,12 +182,7 @@ func (j *Job) attempt(ctx context.Context, held *plan) scheduler.Result {
 
 	// A function that ignores its deadline would otherwise keep the job's only worker.
 	err := worker.Supervise(ctx, s.Clock, func() (err error) {
-		defer func() {
-			if value := recover(); value != nil {
-				err = errors.New("panic: " + clip.Panic(value))
-			}
-		}()
-
+		defer clip.Recover(&err, clip.PanicError)
 		return j.runNext(ctx, held)
 	})
 	if err != nil {

@@ -220,8 +220,18 @@ func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 			err = cmp.Or(err, t.evicted)
 			return
 		}
+
+		// finish reads the application's error, which can panic, as for a nil pointer. The connection
+		// must not be reused with the transaction still open.
+		finished := false
+		defer func() {
+			if !finished {
+				_, _ = t.Conn.Rollback(ctx, nil)
+			}
+			t.scopes = nil
+		}()
 		err = t.finish(err)
-		t.scopes = nil
+		finished = true
 	}()
 
 	err = store.ErrAborted // Remains set if f panics.

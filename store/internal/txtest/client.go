@@ -65,6 +65,8 @@ func RunClient[T any](t *testing.T, fx Fixture, table string) {
 	t.Run("Report_RacingCallCommitsOnce", s.racingReports)
 	t.Run("Subscribe_AppliesOnlyWhatCommits", s.subscription)
 	t.Run("AfterCommit_SkipsFailedCommitAndReplay", s.afterCommit)
+	t.Run("Transact_NilPointerErrorRollsBack", s.nilErrorInRequest)
+	t.Run("Run_NilPointerErrorIsRetried", s.nilErrorInBackground)
 	t.Run("Unsubscribe_RejectedWhileLive", s.liveSubscription)
 }
 
