@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"time"
 
@@ -20,6 +21,26 @@ type carrier struct {
 	url    string
 	secret string
 	http   *http.Client
+}
+
+// newNoResendClient returns an HTTP client that sends each request at most once.
+func newNoResendClient() *http.Client {
+	var onlyHTTP1 http.Protocols
+	onlyHTTP1.SetHTTP1(true)
+
+	return &http.Client{
+		// Do not clone http.DefaultTransport. The clone would still offer HTTP/2, and its calls would fail.
+		Transport: &http.Transport{
+			Protocols:           &onlyHTTP1, // over HTTP/2, net/http resends a refused request
+			DisableKeepAlives:   true,       // it also resends when a reused connection breaks
+			Proxy:               http.ProxyFromEnvironment,
+			DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+			TLSHandshakeTimeout: 10 * time.Second,
+		},
+		// After a redirect, the status would be that of another request.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Timeout:       time.Minute,
+	}
 }
 
 type parcel struct {

@@ -101,7 +101,7 @@ func run(ctx context.Context, c config) error {
 
 	// An operation with a SearchLag sets a timeout on its connections, so other requests must not share them.
 	stripeHTTP := &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone(), Timeout: 80 * time.Second}
-	carrierHTTP := &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone()}
+	carrierHTTP := newNoResendClient() // the carrier takes no keys, so a resend would order a second parcel
 	s := &shop{
 		client:  client,
 		cards:   newCards(c.stripeKey, &stripe.BackendConfig{URL: &c.stripeURL, HTTPClient: stripeHTTP}),

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"time"
 
@@ -36,7 +37,7 @@ type Transfer struct {
 // Runner pays, and returns the ID of the bank's transfer.
 type Runner = retryproof.Runner[pgx.Tx, Payout, Transfer, string]
 
-// With a SearchLag, the bank needs its own http.Transport.
+// The bank needs its own HTTP client, which must not resend a request; see newNoResendClient.
 func define(client *retryproof.Client[pgx.Tx], bank bank) (*Runner, error) {
 	return retryproof.Define(client, "payout", retryproof.Operation[pgx.Tx, Payout, Transfer, string]{
 		Call:      bank.send,
@@ -77,6 +78,26 @@ func markUnpaid(ctx context.Context, tx pgx.Tx, p Payout, _ *retryproof.Failure)
 type bank struct {
 	url  string
 	http *http.Client
+}
+
+// newNoResendClient returns an HTTP client that sends each request at most once.
+func newNoResendClient() *http.Client {
+	var onlyHTTP1 http.Protocols
+	onlyHTTP1.SetHTTP1(true)
+
+	return &http.Client{
+		// Do not clone http.DefaultTransport. The clone would still offer HTTP/2, and its calls would fail.
+		Transport: &http.Transport{
+			Protocols:           &onlyHTTP1, // over HTTP/2, net/http resends a refused request
+			DisableKeepAlives:   true,       // it also resends when a reused connection breaks
+			Proxy:               http.ProxyFromEnvironment,
+			DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+			TLSHandshakeTimeout: 10 * time.Second,
+		},
+		// After a redirect, the status would be that of another request.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Timeout:       time.Minute,
+	}
 }
 
 func (b bank) send(ctx context.Context, key string, p Payout) (t Transfer, _ error) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"log"
-	"net/http"
 	"os"
 	"strconv"
 	"strings"
@@ -39,7 +38,7 @@ func Open(ctx context.Context, pool *pgxpool.Pool) (*retryproof.Client[pgx.Tx], 
 
 	pay, err := define(client, bank{
 		url:  cmp.Or(os.Getenv("BANK_URL"), "http://127.0.0.1:8091"),
-		http: &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone()},
+		http: newNoResendClient(),
 	})
 	Check(err)
 	return client, pay
