@@ -66,7 +66,7 @@ func ExampleWithin() {
 }
 
 // A provider that does not deduplicate is searched instead of being called again.
-// With a SearchLag, give the provider its own http.Transport.
+// Give it its own HTTP client, which sends each request once; see the examples of Never.
 func ExampleOperation_lookup() {
 	ctx, client := context.Background(), newShop()
 	searchCharges := func(context.Context, string) ([]Charge, error) {
@@ -108,7 +108,7 @@ func ExampleOperation_lookup() {
 }
 
 // The charge succeeds, but its reply is lost. Recovery finds it, and makes no second call.
-// With a SearchLag, give the provider its own http.Transport.
+// Give the provider its own HTTP client, which sends each request once; see the examples of Never.
 func Example_lostReply() {
 	ctx, client := context.Background(), newShop()
 	order := Order{ID: "order-17", Cents: 3000}

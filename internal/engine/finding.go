@@ -106,7 +106,8 @@ func (f Finding) contradiction(rec *Record) (name, detail string) {
 			"although no lookup shows it; check the provider", f.Summary)
 	case f.MayBeDoubled:
 		return "resent", fmt.Sprintf("%s after an earlier HTTP request got no response; "+
-			"check the provider for a duplicate, and turn off the HTTP client's retries", f)
+			"check the provider for a duplicate, turn off the SDK's retries, and use an HTTP/1.1 client without keep-alives: "+
+			"https://github.com/retryproof/retryproof/blob/main/docs/library/providers-without-keys.md", f)
 	}
 	return "", ""
 }

@@ -38,7 +38,8 @@ const (
 	AtLeastOnce Policy = iota
 
 	// AtMostOnce leaves the message to an operator. Use it for messages that the recipient can request
-	// again, such as one-time passwords, and for marketing.
+	// again, such as one-time passwords, and for marketing. net/http can still send a message twice, if
+	// a push service refuses an HTTP/2 stream that it has run.
 	AtMostOnce
 
 	// Lookup searches the provider, and sends the message again only if it is not there. The provider must

@@ -45,7 +45,7 @@ type Config struct {
 	// no account field (docs.stripe.com/api/events/object).
 	Account string
 	// HTTPClient sends the requests. A custom transport must not retry them; the automatic
-	// retries of http.Transport are suppressed. Defaults to a client with an 80 s timeout.
+	// retries of http.Transport over HTTP/1.1 are suppressed. Defaults to a client with an 80 s timeout.
 	HTTPClient *http.Client
 }
 
@@ -148,8 +148,8 @@ func prefixOf(base *url.URL) string {
 	return strings.TrimRight(strings.TrimSuffix(strings.TrimRight(base.EscapedPath(), "/"), "/v1"), "/")
 }
 
-// noRetryClient returns a copy of c that adds prefix to each path, sends each write at most once
-// and does not follow redirects.
+// noRetryClient returns a copy of c that adds prefix to each path, does not resend a write after a
+// broken connection, and does not follow redirects.
 func noRetryClient(c *http.Client, prefix string) *http.Client {
 	out := &http.Client{Timeout: defaultTimeout}
 	if c != nil {
@@ -195,6 +195,9 @@ func defaultTransport() http.RoundTripper {
 // http.Transport recognizes only the canonical spelling of the header name, so this type
 // lower-cases it, which is equivalent on the wire. A request that was never written is still
 // retried, which is safe.
+//
+// net/http also resends a request that an HTTP/2 server has refused, although it may have run. Stripe
+// deduplicates that resend, and the operation counts the send that got no response.
 type noRetryTransport struct {
 	base http.RoundTripper
 	// prefix is the escaped path of Config.BaseURL, without a trailing slash.

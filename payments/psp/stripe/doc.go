@@ -8,7 +8,8 @@
 //
 //   - Each charge (create and confirm) or refund is one request with the caller's idempotency
 //     key. Automatic retries in stripe-go and net/http are disabled. net/http may still retry a
-//     lookup on a broken connection, which is harmless.
+//     lookup on a broken connection, which is harmless. Over HTTP/2 it also resends a refused
+//     request, with the same key, and an error then describes only the resend.
 //   - A decline is returned as a result with a nil error.
 //   - A card that requires 3-D Secure is returned as RequiresAction, with its client secret.
 //   - The message of an error response includes Stripe's request ID.
