@@ -20,7 +20,8 @@ import (
 func Canonical[T any](v T) ([]byte, error) { return CanonicalFrom(&v) }
 
 // CanonicalFrom is [Canonical] for the value that pointer points to.
-func CanonicalFrom(pointer any) ([]byte, error) {
+func CanonicalFrom(pointer any) (_ []byte, err error) {
+	defer recoverMethod(&err)
 	var c canonicalizer
 	v := reflect.ValueOf(pointer).Elem()
 

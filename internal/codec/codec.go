@@ -9,7 +9,10 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
+	"errors"
 	"reflect"
+
+	"github.com/retryproof/retryproof/internal/clip"
 )
 
 // MaxBytes is the size of the largest value that may be stored. Callers must reject a longer encoding.
@@ -48,6 +51,7 @@ func Encode[T any](v T) ([]byte, error) { return EncodeFrom(&v) }
 
 // EncodeFrom is [Encode] for the value that pointer points to.
 func EncodeFrom(pointer any) (data []byte, err error) {
+	defer recoverMethod(&err)
 	if envelope, ok := binaryEnvelope(pointer); ok {
 		content, err := EncodeFrom(envelope.Content())
 		if err != nil {
@@ -71,6 +75,14 @@ func EncodeFrom(pointer any) (data []byte, err error) {
 		return []byte{}, nil
 	}
 	return data, nil
+}
+
+// recoverMethod turns a panic in a method of the application's type into an error. For example, an
+// unmarshal method panics if it is inherited from an embedded pointer, which starts as nil.
+func recoverMethod(err *error) {
+	if value := recover(); value != nil {
+		*err = errors.New("panic: " + clip.Panic(value))
+	}
 }
 
 // encodeJSON returns the stored JSON for the value that pointer points to. Some types, such as those
@@ -126,7 +138,8 @@ func Decode[T any](data []byte) (v T, err error) {
 }
 
 // DecodeInto is [Decode] into the zero value that pointer points to.
-func DecodeInto(data []byte, pointer any) error {
+func DecodeInto(data []byte, pointer any) (err error) {
+	defer recoverMethod(&err)
 	if envelope, ok := binaryEnvelope(pointer); ok {
 		content, err := envelope.Unwrap(data)
 		if err != nil {

@@ -29,7 +29,7 @@ func zeroObject(t reflect.Type) map[string]any {
 	}
 
 	var object map[string]any
-	text, _ := json.Marshal(reflect.New(t).Interface())
+	text, _ := probe(t, marshal)
 	_ = json.Unmarshal(text, &object) // after either error, there are no fields
 	return object
 }
