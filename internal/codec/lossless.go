@@ -144,8 +144,8 @@ func same(a, b reflect.Value) bool {
 	if !a.IsZero() && checkMethodsUsed(a.Type(), a.CanAddr()) != nil {
 		return false
 	}
-	if t := a.Type(); isMarshaler(t) {
-		return CheckType(t) == nil && a.IsZero() == b.IsZero()
+	if isMarshaler(a.Type()) {
+		return a.IsZero() == b.IsZero() && (a.IsZero() || sameMarshaler(a, b))
 	}
 
 	equal := true
@@ -172,4 +172,25 @@ func same(a, b reflect.Value) bool {
 		return a.Equal(b)
 	}
 	return equal
+}
+
+// sameMarshaler is [same] for non-zero values that encoding/json encodes with a method of their type.
+func sameMarshaler(a, b reflect.Value) bool {
+	t := a.Type()
+	if shapeAt(site{t: t, addressable: true}).err != nil {
+		return false
+	}
+	if t.Kind() != reflect.Struct || CheckType(t) == nil {
+		return true
+	}
+
+	// t inherits binary methods, which apply only to a whole value. It may also inherit a JSON or text
+	// method that drops its other fields, so compare those.
+	for field, value := range a.Fields() {
+		inherited := field.Anonymous && implements[binary](indirect(field.Type))
+		if !inherited && !same(value, b.FieldByIndex(field.Index)) {
+			return false
+		}
+	}
+	return true
 }

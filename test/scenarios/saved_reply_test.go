@@ -49,6 +49,17 @@ func stateAfterRestart[Reply any](t *testing.T, reply Reply) retrytype.State {
 	return record.State
 }
 
+func TestRecovery_UsesSavedReplyWhoseFieldInheritsBinaryMethods(t *testing.T) {
+	t.Parallel()
+	type charge struct {
+		Amount apptest.Money
+		Fees   map[string][]*apptest.Money
+	}
+
+	reply := charge{twelveEuros, map[string][]*apptest.Money{"card": {&twelveEuros}}}
+	apptest.Equal(t, "state", stateAfterRestart(t, reply), retrytype.StateSucceeded)
+}
+
 func TestRecovery_DoesNotSaveReplyWhoseMethodPanics(t *testing.T) {
 	t.Parallel()
 	type charge struct{ Amount apptest.WriteOnlyMoney }
@@ -70,6 +81,29 @@ func TestDo_CommitsReplyWhoseMethodPanics(t *testing.T) {
 	op := defineWithReply(a, apptest.Money{Currency: "EUR"}, nil) // MarshalBinary panics on the nil Decimal
 
 	a.Must(apptest.ErrOf(op.Do(t.Context(), apptest.Scope, 1)))
+}
+
+// A release has removed the UnmarshalJSON method that could read the saved reply.
+func TestRecovery_LooksUpSavedReplyWhoseDecodingPanics(t *testing.T) {
+	t.Parallel()
+	a := apptest.NewApp(t)
+	_, err := defineWithReply(a, []apptest.Money{twelveEuros}, apptest.ErrBoom).Do(t.Context(), apptest.Scope, 1)
+	a.WantError(err, retrytype.Unknown, retrytype.CodeUnknown)
+
+	type reply = []apptest.WriteOnlyMoney
+	next := a.Replica()
+	_, err = retryproof.Define(next.Client, "charge", retryproof.Operation[store.DB, int, reply, int]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (reply, error) { return nil, apptest.ErrBoom },
+		Lookup: func(context.Context, string, int) (reply, error) {
+			return reply{apptest.WriteOnlyMoney(twelveEuros)}, nil
+		},
+		Commit: func(context.Context, store.DB, int, reply) (int, error) { return 0, nil },
+	})
+	next.Must(err)
+
+	next.Clock.Advance(time.Hour)
+	next.WantFinished("recover:charge", 1)
 }
 
 func TestOnce_RejectsValueWhoseDecodingPanics(t *testing.T) {
