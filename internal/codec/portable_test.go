@@ -86,6 +86,29 @@ func TestCheck_RejectsWhatGoReleasesEncodeDifferently(t *testing.T) {
 	}
 }
 
+// day is a date that also declares AppendText, as the error for a map key advises.
+type day struct{ time.Time }
+
+func (d day) MarshalText() ([]byte, error) { return d.AppendText(nil) }
+
+func (d day) AppendText(text []byte) ([]byte, error) { return d.AppendFormat(text, time.DateOnly), nil }
+
+func (d *day) UnmarshalText(text []byte) (err error) {
+	d.Time, err = time.Parse(time.DateOnly, string(text))
+	return err
+}
+
+// Go 1.26 decodes a key with UnmarshalJSON if it has one, and day would inherit that of time.Time.
+func (d *day) UnmarshalJSON(data []byte) error {
+	return d.UnmarshalText([]byte(strings.Trim(string(data), `"`)))
+}
+
+func TestCheck_AcceptsMapKeyThatDeclaresAppendText(t *testing.T) {
+	t.Parallel()
+	first := day{time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)}
+	roundTrip(t, map[day]int{first: 1}, `{"2026-03-01":1}`)
+}
+
 // money declares its encoding, which is that of its embedded pointer while the scale is zero.
 type money struct {
 	*big.Int
