@@ -111,7 +111,10 @@ func (k *keyspace) awaitTablets() {
 				}
 			}
 		}
-		return nil
+
+		// The gateway can serve a new keyspace before it lists the shards, which the driver reads.
+		var shard string
+		return k.db.QueryRowContext(ctx, "SHOW VITESS_SHARDS LIKE '"+k.name+"/%'").Scan(&shard)
 	})
 }
 
