@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/budget"
 	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
@@ -175,6 +176,8 @@ func (c *Client) AddTask(t Task) error {
 // transactions count as background work; see [Client.acquireForTask].
 func (t Task) step(ctx context.Context) (int, error) {
 	n, err := t.RunOnce(context.WithValue(ctx, taskKey{}, t.Name))
+	err = clip.Readable(err, clip.PanicError)
+
 	// The loop runs again immediately after a count above zero. Without Drain, the count may never
 	// reach zero, so it is discarded.
 	if !t.Drain {

@@ -7,12 +7,15 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/extend"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -194,5 +197,31 @@ func TestAdmin_NilPointerErrorFromAbortFailsTheAction(t *testing.T) {
 
 		apptest.Equal(t, "status of the action", cancelAsOperator(u.App, u.ID), admin.Failed)
 		apptest.Equal(t, "state", u.Record().State, retrytype.StateScheduled)
+	})
+}
+
+// These functions have no guard for their panics, but a nil pointer must not end the process either.
+func TestTask_NilPointerErrorIsRetried(t *testing.T) {
+	t.Parallel()
+	eachNilError(t, func(t *testing.T, nilError error) {
+		synctest.Test(t, func(t *testing.T) {
+			a := apptest.NewApp(t, apptest.SystemClock)
+			check, work := firstTime(nilError), firstTime(nilError)
+			restore.RequireCheck(a.Client, func(context.Context, bool) error { return check() })
+
+			var succeeded atomic.Bool
+			runOnce := func(context.Context) (int, error) {
+				err := work()
+				succeeded.Store(err == nil)
+				return 0, err
+			}
+			a.Must(extend.AddTask(a.Client, extend.Task{Name: "export", RunOnce: runOnce}))
+
+			a.Background()
+			a.Pass(time.Minute)
+			apptest.Equal(t, "task succeeded", succeeded.Load(), true)
+			a.Must(restore.Checked(t.Context(), a.Client))
+			wantPanicLogged(a)
+		})
 	})
 }

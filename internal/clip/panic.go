@@ -37,13 +37,18 @@ func Recover(err *error, convert func(text string) error) {
 		*err = convert(Panic(value))
 		return
 	}
+	*err = Readable(*err, convert)
+}
 
+// Readable returns err, unless [ReadError] panics. It then returns what convert makes of that panic.
+func Readable(err error, convert func(text string) error) (result error) {
 	defer func() {
 		if value := recover(); value != nil {
-			*err = convert("the returned error cannot be read, and may be a nil pointer: " + Panic(value))
+			result = convert("the returned error cannot be read, and may be a nil pointer: " + Panic(value))
 		}
 	}()
-	ReadError(*err)
+	ReadError(err)
+	return err
 }
 
 // PanicError converts the text of a panic to a plain error, for [Recover].

@@ -9,7 +9,6 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
-	"errors"
 	"reflect"
 
 	"github.com/retryproof/retryproof/internal/clip"
@@ -81,7 +80,7 @@ func EncodeFrom(pointer any) (data []byte, err error) {
 // unmarshal method panics if it is inherited from an embedded pointer, which starts as nil.
 func recoverMethod(err *error) {
 	if value := recover(); value != nil {
-		*err = errors.New("panic: " + clip.Panic(value))
+		*err = clip.PanicError(clip.Panic(value))
 	}
 }
 

@@ -105,6 +105,7 @@ func (g *Gate) runCheck(ctx context.Context) error {
 	}
 
 	if err := check(PastGate(ctx), v.state.closed()); err != nil {
+		err = clip.Readable(err, clip.PanicError)
 		g.mu.Lock()
 		g.checkFailure = clip.Error(err)
 		g.mu.Unlock()

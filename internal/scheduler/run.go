@@ -120,7 +120,7 @@ func (q *Queue[T]) attempt(ctx context.Context, key *store.Key, row *T) (result 
 
 	defer func() {
 		if value := recover(); value != nil {
-			cause := errors.New("panic: " + clip.Panic(value))
+			cause := clip.PanicError(clip.Panic(value))
 			result.Err = errors.Join(cause, q.Fail(ctx, row, cause))
 		}
 	}()
