@@ -107,6 +107,10 @@ export interface ParsedResponse {
  * Decides from a response whether the intent is finished and whether to retry. While the outcome
  * of another attempt is unknown, 'rejected' never releases the key, and 'declined' and 'void'
  * release it only for a stored response or the codes 'void' and 'key-reused'.
+ *
+ * A resend by the browser or a proxy is invisible, and does not count as another attempt. If the
+ * server may reject such a resend before it looks up the key, wrap this function and set inDoubt
+ * for 'rejected'. See "Resends that the client cannot see" in README.md.
  */
 export function classify(response: ParsedResponse): Classification;
 

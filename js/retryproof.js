@@ -2,8 +2,12 @@
 //
 // Each intent (a user action such as "pay order 42") gets one idempotency key. The key is written
 // to a durable journal before the request is sent, and every later attempt reuses it, even after
-// success. Only a definitive failure releases the key, so a timeout, crash or double click never
-// creates a second one. The server is responsible for deduplicating requests by that key.
+// success. Only a response that reports a failure releases the key, so a timeout, crash or double
+// click never creates a second one. The server is responsible for deduplicating requests by that key.
+//
+// The client cannot see a resend by the browser or a proxy. If the server rejects that copy before
+// it looks up the key, the key is released although the first copy may have run. See "Resends that
+// the client cannot see" in README.md.
 //
 // State after a crash:
 //   before the journal write    no entry, and nothing was sent
