@@ -25,6 +25,14 @@
 //   - An unknown outcome is reported as 503, unless the route opts in to 202.
 //   - Work that has started continues if the client disconnects, up to retryproof.Config.Timeout.
 //
+// # Single-use tokens
+//
+// A browser or a proxy may resend a request whose response was lost. If earlier middleware rejects
+// that copy with 403 because its token is used, the client starts over with a new key, and the request
+// runs twice. Spend such a token inside the handler, or in Operation.Prepare. If that takes an
+// external call, as a CAPTCHA does, check it earlier and respond with 401, which tells the client
+// to retry with a new token and the same key.
+//
 // # Errors
 //
 // Errors are sent as a [Problem], or through Config.WriteError, and are never stored.

@@ -25,6 +25,8 @@ type Config struct {
 	// also the place to check that the caller may still access the resource. If it reads r.Body, it
 	// must restore it. An empty ID results in 401, and an error in 401 or the status for its
 	// [retrytype.Code].
+	//
+	// Do not spend a single-use token here, because a retry would be rejected; see the package comment.
 	Caller func(r *http.Request) (string, error)
 
 	// Challenge is the WWW-Authenticate header of a 401 response, such as "Bearer". Optional.

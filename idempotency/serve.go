@@ -63,6 +63,7 @@ type runner[In, Out any] interface {
 // client gets the first request's outcome or "key-reused" instead, unless the status is 401 or 403.
 // The text of a plain error is logged and not sent. To tell the client why, return [retryproof.Invalid].
 // A body that does not fit Body is rejected before decode runs, with the field's name if that is known.
+// decode runs for every retry, so spend a single-use token in Operation.Prepare instead.
 //
 // A retry is compared with the first request by its query and body, as described at
 // [WithFingerprint], so the input may hold values such as the current time. If In implements
