@@ -66,7 +66,7 @@ func ExampleOpenFileJournal() {
 // lossy simulates a network that drops the payment request, and a server that
 // therefore voids its key.
 func lossy(r *http.Request) (*http.Response, error) {
-	if r.URL.Path == "/payments" {
+	if !r.URL.Query().Has("idempotency") {
 		return nil, errors.New("time-out")
 	}
 	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"application/json"}},
@@ -89,7 +89,7 @@ func ExampleTransport_Resolve() {
 		fmt.Println("outcome unknown")
 	}
 
-	query, _ := http.NewRequest(http.MethodPost, "https://shop.example/payments/resolve", nil)
+	query, _ := http.NewRequest(http.MethodPost, "https://shop.example/payments?idempotency=resolve", nil)
 	query.Header.Set("Authorization", "Bearer demo-u1")
 	result, err := transport.Resolve(context.Background(), "order-42-pay", query)
 	if err != nil {
