@@ -27,7 +27,8 @@ func (s *sends) trace() *httptrace.ClientTrace {
 		WroteHeaders:         func() { s.written.Add(1) },
 		GotFirstResponseByte: func() { s.answered.Add(1) },
 
-		// The trace does not show whether a final response follows.
+		// The trace does not show whether a final response follows. With this hook, net/http no longer
+		// limits the number of 1xx responses, so only Config.AttemptTimeout does.
 		Got1xxResponse: func(int, textproto.MIMEHeader) error {
 			s.got1xx.Store(true)
 			return nil
