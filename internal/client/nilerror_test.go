@@ -142,15 +142,13 @@ func TestDo_NilPointerErrorFromCommitKeepsTheReply(t *testing.T) {
 	})
 }
 
-// As after a panic in Call, the caller gets the panic once the unknown outcome is stored.
+// The caller may be a goroutine that recovers no panics.
 func TestDo_NilPointerErrorFromCallLeavesUnknown(t *testing.T) {
 	t.Parallel()
 	eachNilError(t, func(t *testing.T, nilError error) {
 		u := apptest.NewTopUp(apptest.NewApp(t), apptest.NeverRepeat)
-		func() {
-			defer func() { _ = recover() }()
-			_ = u.DoWith(nilError)
-		}()
+		u.WantUnknown(u.DoWith(nilError))
+		wantPanicLogged(u.App)
 		apptest.Equal(t, "state", u.Record().State, retrytype.StateUnknown)
 
 		u.LookupErr = nilError
@@ -224,4 +222,57 @@ func TestTask_NilPointerErrorIsRetried(t *testing.T) {
 			wantPanicLogged(a)
 		})
 	})
+}
+
+// wantHooksRolledBack runs Start and Cancel with a Prepare and an Abort that write and then call fail.
+// The application ignores the failure, even a panic, and tries to commit its transaction.
+func wantHooksRolledBack(t *testing.T, fail func() error) {
+	const rejected = 13
+	writeAndFail := func(ctx context.Context, tx store.DB) error {
+		if err := apptest.Credit(ctx, tx, "partial", 1); err != nil {
+			return err
+		}
+		return fail()
+	}
+	u := apptest.NewTopUp(apptest.NewApp(t), func(op *apptest.TopUpOperation) {
+		op.Prepare = func(ctx context.Context, tx store.DB, amount int) error {
+			if amount != rejected {
+				return nil
+			}
+			return writeAndFail(ctx, tx)
+		}
+		op.Abort = func(ctx context.Context, tx store.DB, _ int, _ *retryproof.Failure) error {
+			return writeAndFail(ctx, tx)
+		}
+	})
+
+	err := u.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		defer func() { _ = recover() }()
+		_, _ = u.Op.Start(ctx, tx, apptest.Scope, rejected)
+		return nil
+	})
+	apptest.Equal(t, "outcome after Start", retrytype.OutcomeOf(err), retrytype.NotDone)
+
+	u.Must(u.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		return apptest.ErrOf(u.Op.Start(ctx, tx, apptest.Scope, 10))
+	}))
+	err = u.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		defer func() { _ = recover() }()
+		_ = u.Op.Cancel(ctx, tx, apptest.Scope)
+		return nil
+	})
+	apptest.Equal(t, "outcome after Cancel", retrytype.OutcomeOf(err), retrytype.NotDone)
+	u.WantBalance("partial", 0)
+}
+
+func TestTransact_NilPointerErrorFromHookRollsBack(t *testing.T) {
+	t.Parallel()
+	eachNilError(t, func(t *testing.T, nilError error) {
+		wantHooksRolledBack(t, func() error { return nilError })
+	})
+}
+
+func TestTransact_RecoveredPanicOfHookRollsBack(t *testing.T) {
+	t.Parallel()
+	wantHooksRolledBack(t, func() error { panic(apptest.ErrBoom) })
 }

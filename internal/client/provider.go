@@ -171,7 +171,12 @@ func (r *Runner) call(ctx context.Context, rec *engine.Record, repeat bool) (eng
 	ctx = r.limitSockets(ctx)
 	ctx, seen := watchSends(ctx)
 	reply, err := call(withAttempt(ctx, rec, rec.PublicState(), repeat), r.providerKey(rec.ID), in)
-	clip.ReadError(err) // a nil pointer must panic here, where the engine expects the call's panics
+	err = clip.Readable(err, func(text string) error {
+		// The caller of Do may take the unknown outcome for a timeout, and never log its cause.
+		r.client.config.Logger.Error("Operation.Call has returned an unreadable error",
+			"operation", r.label, "id", rec.ID, "panic", text)
+		return clip.PanicError(text)
+	})
 
 	sent := seen()
 	sent.once = r.op.SendsOnce && !core.IsStated[*core.MayBeResent](err)
@@ -373,7 +378,8 @@ func (r *Runner) hook(state retrytype.State, fn func(ctx context.Context, tx, in
 
 		// A driver watches the context of each statement. That needs no goroutine if the outermost
 		// context is one from WithValuesOf.
-		return fn(core.WithValuesOf(txContext, ctx), tx, in)
+		err = fn(core.WithValuesOf(txContext, ctx), tx, in)
+		return clip.Readable(err, clip.PanicError) // Start and Cancel have no guard for a panic
 	}
 }
 

@@ -355,10 +355,22 @@ func (r *Runner) within(ctx context.Context, tx any) (engine.Records, error) {
 		if own, ok := records.DB.(ownTransaction); ok {
 			return own.Atomically(ctx, run)
 		}
-		return run()
+
+		// The application may also recover a hook's panic, which failedHook never sees.
+		returned := false
+		defer func() {
+			if !returned {
+				r.client.forceRollback(ctx, errHookPanic)
+			}
+		}()
+		err := run()
+		returned = true
+		return err
 	}
 	return records, r.client.control.Scheduler.Restore.Admit(ctx, records.DB)
 }
+
+var errHookPanic = errors.New("Operation.Prepare or Abort panicked inside the transaction")
 
 // ownTransaction is an SQL transaction that the application began, and may commit after an error.
 type ownTransaction interface {
