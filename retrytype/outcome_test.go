@@ -69,3 +69,31 @@ func TestOutcome_String(t *testing.T) {
 		}
 	}
 }
+
+// watched is a rejection that counts how often its outcome is evaluated.
+type watched struct{ reads *int }
+
+func (watched) Error() string { return "rejected" }
+
+func (w watched) Unwrap() error {
+	*w.reads++
+	return retrytype.Reject(retrytype.CodeInvalid, "rejected", nil)
+}
+
+func TestOutcomeOf_EvaluatesEachJoinedPartOnce(t *testing.T) {
+	t.Parallel()
+	for name, next := range map[string]error{
+		"the first item fails": nil,
+		"every item fails":     retrytype.Reject(retrytype.CodeInvalid, "rejected", nil),
+	} {
+		reads := 0
+		var errs error = watched{&reads}
+		for range 10 {
+			errs = errors.Join(errs, next)
+		}
+
+		if got := retrytype.OutcomeOf(errs); got != retrytype.NotDone || reads != 1 {
+			t.Errorf("%s: got %v after %d reads, want not done after 1", name, got, reads)
+		}
+	}
+}
