@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -379,6 +380,42 @@ func TestCallAgain_DoesNotRefundWhileTheShipmentCannotBeSearched(t *testing.T) {
 
 		r.act(admin.CallAgain, "refund")
 		r.wantAfter(5*time.Minute, saga.Undoing, "charge ship", 1)
+	})
+}
+
+// halfSearch is the Lookup of a provider with two lists, of which one is empty and the other down.
+func halfSearch(op *operation) {
+	op.Lookup = func(context.Context, string, order) (string, error) {
+		return "", errors.Join(retryproof.ErrNotAtProvider, context.DeadlineExceeded)
+	}
+}
+
+func TestRestore_DoesNotShipAfterHalfASearchForTheRefund(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		steps := []step{s.reserve(), s.call("charge").Undo(s.call("refund", halfSearch)), s.call("ship", repeated)}
+		r := s.deploySteps(steps...)
+		backup := r.backupBefore("ship")
+		r.act(admin.Cancel, "ship")
+		r.wantAfter(time.Second, saga.Undone, "charge refund", 0)
+
+		r.restore(backup)
+		r = s.deploySteps(steps...)
+		r.wantAfter(10*time.Minute, saga.Running, "charge refund", 1)
+	})
+}
+
+func TestRestore_DoesNotFailAStepAfterHalfASearchForIt(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(s.call("ship", repeated, halfSearch))
+		backup := r.backupBefore("ship")
+		r.act(admin.Cancel, "ship")
+		r.wantAfter(time.Second, saga.Undone, "charge refund", 0)
+
+		r.restore(backup)
+		r = s.deploy(s.call("ship", repeated, halfSearch))
+		r.wantAfter(10*time.Minute, saga.Running, "charge refund", 1)
 	})
 }
 
