@@ -1,10 +1,10 @@
 package queue
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -35,9 +35,10 @@ func (e SendErrors) Err() error {
 }
 
 // ErrorAt returns the result of message i, given the error that Send returned. An error other than
-// [SendErrors] applies to every message.
+// [SendErrors] applies to every message. So does a SendErrors that is joined with another error, because
+// that error may concern any message.
 func ErrorAt(err error, i int) error {
-	if results, ok := errors.AsType[SendErrors](err); ok && i < len(results) {
+	if results, ok := core.Stated[SendErrors](err); ok && i < len(results) {
 		return results[i]
 	}
 	return err
