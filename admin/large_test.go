@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -153,6 +155,36 @@ func TestWork_ListsALargeSavedReply(t *testing.T) {
 
 	h, _ := s.countedConsole()
 	equal(t, "reply saved", listPage(t, h, "unknown", "", "").Items[0].ReplySaved, true)
+}
+
+func TestRequest_DeeplyNestedInputIsNotIndented(t *testing.T) { // not parallel: it counts the process's allocations
+	s := newShop(t)
+	op := must(retryproof.Define(s.client, "import", retryproof.Operation[store.DB, any, int, int]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, any) (int, error) { return 0, errTimeout },
+	}))
+	console := must(s.Handler(withPages()))
+
+	// The console shows up to 16 KiB of an input.
+	for name, c := range map[string]struct{ input, shown string }{
+		"ordinary": {`[[1]]`, "[\n  [\n    1\n  ]\n]"},
+		"deep":     {strings.Repeat("[", 8000) + strings.Repeat("]", 8000), "[[[]]]"},
+		"wide":     {strings.Repeat("[", 127) + strings.Repeat("1,", 8000) + "1" + strings.Repeat("]", 127), "[[[1,1,"},
+	} {
+		var input any
+		equal(t, "decode", json.Unmarshal([]byte(c.input), &input), nil)
+		equal(t, "code", codeOf(op.Do(t.Context(), scope("ann", name), input)), retrytype.CodeUnknown)
+
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		page := send(console, "GET /request?id="+string(op.ID(scope("ann", name))), "", "Accept", "text/html")
+		runtime.ReadMemStats(&after)
+
+		wantPage(t, page, http.StatusOK, c.shown)
+		if megabytes := (after.TotalAlloc - before.TotalAlloc) >> 20; megabytes > 40 {
+			t.Errorf("%s: the page allocated %d MiB, want at most 40", name, megabytes)
+		}
+	}
 }
 
 func TestWork_CursorFromTheFutureStartsNow(t *testing.T) {
