@@ -2,6 +2,7 @@ package sqs_test
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -110,6 +111,32 @@ func TestTopic_DeliversToEverySubscription(t *testing.T) {
 	messages[0].Body = make([]byte, 256<<10)
 	if err := q.Send(t.Context(), messages[0]); retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Errorf("oversized message: got %v, want code %q", err, retrytype.CodePermanent)
+	}
+}
+
+// The fault suite relies on this order, which moto has only with the patch in scripts/awslocal.py.
+func TestTopic_RedeliversAGroupFromItsFirstMessage(t *testing.T) {
+	t.Parallel()
+	q := open(t, "sns", testservice.DynamoDB(t), sqs.Config{Name: brokertest.Name(), Visibility: time.Second})
+	brokertest.Check(t, q.Subscribe(t.Context(), "billing"))
+	messages := brokertest.Messages("order ", 3, 1)
+	brokertest.Send(t, q, messages...)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+
+	// Nothing is acknowledged, so the second delivery follows the visibility timeout.
+	for delivered := 0; delivered < 2; {
+		deliveries, err := q.Receive(ctx, "billing", len(messages), time.Second)
+		brokertest.Check(t, err)
+		if len(deliveries) == 0 {
+			continue
+		}
+
+		delivered++
+		if got, want := deliveries[0].ID, messages[0].ID; got != want {
+			t.Fatalf("delivery %d begins with %q, want %q", delivered, got, want)
+		}
 	}
 }
 
