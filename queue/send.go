@@ -35,11 +35,16 @@ func (e SendErrors) Err() error {
 }
 
 // ErrorAt returns the result of message i, given the error that Send returned. An error other than
-// [SendErrors] applies to every message. So does a SendErrors that is joined with another error, because
-// that error may concern any message.
+// [SendErrors] applies to every message. A SendErrors may be wrapped. But if it is joined with another
+// error, by errors.Join or a second %w, every message has failed, because that error may concern any.
 func ErrorAt(err error, i int) error {
-	if results, ok := core.Stated[SendErrors](err); ok && i < len(results) {
-		return results[i]
+	parts := []error{err}
+	for len(parts) == 1 {
+		results, ok := parts[0].(SendErrors) //nolint:errorlint // errors.As would look inside a join
+		if ok && i < len(results) {
+			return results[i]
+		}
+		parts = core.Parts(parts[0])
 	}
 	return err
 }
