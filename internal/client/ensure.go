@@ -23,7 +23,7 @@ func (r *Runner) Ensure(ctx context.Context, scope retrytype.Scope, in, out any,
 	code := retrytype.CodeOf(err)
 	interrupted := ctx.Err() != nil && (code == retrytype.CodeUnavailable || code == "")
 	if interrupted {
-		return notEnded(retrytype.CodeUnavailable, "the request was canceled", err)
+		return notEnded(retrytype.CodeUnavailable, "the request was canceled", r.client.withoutFailure(err))
 	}
 	return r.client.asInner(err)
 }
@@ -109,7 +109,7 @@ func (e *ensured) round(ctx context.Context) (*engine.Record, error) {
 // failed step to the log and the console, which have the reason for the delay.
 func (e *ensured) inProgress(cause error) error {
 	message := "operation " + string(e.params.RecordID) + " has not ended yet"
-	return notEnded(retrytype.CodeInProgress, message, cause)
+	return notEnded(retrytype.CodeInProgress, message, e.runner.client.withoutFailure(cause))
 }
 
 // readOrStart returns the request's record. If there is none, it starts the request and returns nil.

@@ -45,11 +45,11 @@ func (notFound) Error() string        { return "404" }
 func (notFound) Is(target error) bool { return target == retryproof.ErrNotAtProvider }
 func (e notFound) Unwrap() error      { return e.cause }
 
-// noCauses is an error whose list of causes is empty.
-type noCauses struct{}
+// causes is an error that wraps any number of errors, even nil ones.
+type causes struct{ list []error }
 
-func (noCauses) Error() string   { return "503" }
-func (noCauses) Unwrap() []error { return nil }
+func (causes) Error() string     { return "the search failed" }
+func (e causes) Unwrap() []error { return e.list }
 
 // joinInLoop returns the error of a loop whose first item has the result first, and n more have next.
 func joinInLoop(first, next error, n int) error {
@@ -71,6 +71,7 @@ func TestLookup_SearchIsEmptyIfEveryPartIs(t *testing.T) {
 		"joined with nil":      joinInLoop(none, nil, 100),
 		"list":                 errorList{none, nil, none},
 		"list of pointers":     regionErrors{{Err: none}, nil},
+		"a nil cause":          causes{[]error{nil, none}},
 		"own Is method":        notFound{apptest.ErrBoom},
 		"own Is around a join": notFound{errors.Join(apptest.ErrBoom, apptest.ErrDown)},
 		"joined with own Is":   errors.Join(none, notFound{apptest.ErrBoom}),
@@ -97,7 +98,7 @@ func TestLookup_HalfASearchIsNoEvidence(t *testing.T) {
 		"wrapped":               fmt.Errorf("search: %w", errors.Join(none, down)),
 		"two verbs":             fmt.Errorf("%w: %w", none, down),
 		"a part is pending":     errors.Join(&retryproof.WaitError{}, none),
-		"a part has no causes":  errors.Join(none, noCauses{}),
+		"a part has no causes":  errors.Join(none, causes{}),
 		"a part is opaque":      errors.Join(none, opaqueList{none}),
 		"list":                  errorList{none, down},
 		"list of pointers":      regionErrors{{Err: none}, {Err: down}},
@@ -188,6 +189,37 @@ func TestDo_UnknownOutcomeHoldsNoFailure(t *testing.T) {
 	}
 }
 
+// An errgroup cancels its context with the first error, which may be the decline of another payment.
+func TestEnsure_CanceledContextLendsNoFailure(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(m *apptest.Mailer) {
+		wantNoDecline := func(err error) {
+			m.Helper()
+			apptest.Equal(m, "outcome", retrytype.OutcomeOf(err), retrytype.Unknown)
+			_, declined := errors.AsType[*retryproof.Failure](err)
+			apptest.Equal(m, "declined", declined, false)
+		}
+		otherDecline := &retryproof.Failure{Code: "declined"}
+
+		ctx, cancel := context.WithTimeoutCause(m.Context(), time.Minute, otherDecline)
+		defer cancel()
+		wantNoDecline(apptest.ErrOf(m.Op.Ensure(ctx, apptest.Scope, "ann")))
+
+		m.Background()
+		m.Pass(time.Minute)
+		apptest.Equal(m, "calls", m.Calls, 1)
+		wantNoDecline(apptest.ErrOf(m.Op.Ensure(ctx, apptest.Scope, "ann")))
+		wantNoDecline(apptest.ErrOf(m.Op.Do(ctx, apptest.Scope, "ann")))
+
+		ctx, interrupt := context.WithCancelCause(m.Context())
+		m.Database.On("operation.ensure", func(func() error) error {
+			interrupt(otherDecline)
+			return store.Unconfirmed(context.Cause(ctx))
+		})
+		wantNoDecline(apptest.ErrOf(m.Op.Ensure(ctx, retryproof.Scope{Caller: "bob", Key: "k2"}, "bob")))
+	})
+}
+
 func TestDo_UnknownOutcomeWrapsAnyOtherCause(t *testing.T) {
 	t.Parallel()
 	u := apptest.NewTopUp(apptest.NewApp(t), apptest.NeverRepeat)
@@ -212,6 +244,49 @@ func TestPublish_JoinedSendErrorsLoseNoEvent(t *testing.T) {
 	second.Err = nil
 	a.DrainFor(time.Minute)
 	apptest.Equal(t, "events at the second destination", len(second.Sent), 2)
+}
+
+func TestPublish_WrappedSendErrorsKeepTheirResults(t *testing.T) {
+	t.Parallel()
+	for name, wrap := range map[string]func(error) error{
+		"one verb":        func(err error) error { return fmt.Errorf("producer: %w", err) },
+		"joined with nil": func(err error) error { return errors.Join(nil, err) },
+		"library's Error": func(err error) error { return &retrytype.Error{Message: "producer", Err: err} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sends := 0
+			sender := senderFunc(func(messages []queue.Message) error {
+				sends += len(messages)
+				return wrap(queue.SendErrors{nil, apptest.ErrPermanent})
+			})
+
+			a := apptest.NewApp(t, func(c *retryproof.Config) { c.Queue = sender })
+			a.Must(a.PublishInTx(nil, retryproof.Event{Group: "g"}, retryproof.Event{Group: "g"}))
+			a.DrainFor(time.Minute)
+			apptest.Equal(t, "sends", sends, 2)
+			apptest.Equal(t, "dead letters", a.Stats().OutboxDeadLetters, 1)
+		})
+	}
+}
+
+func TestPublish_JoinedErrorDeadLettersOnlyItsEvent(t *testing.T) {
+	t.Parallel()
+	sender := senderFunc(func(messages []queue.Message) error {
+		var errs error
+		for _, m := range messages {
+			if m.Type == "bad" {
+				errs = errors.Join(errs, apptest.ErrPermanent)
+			}
+		}
+		return errs
+	})
+
+	a := apptest.NewApp(t, func(c *retryproof.Config) { c.Queue = sender })
+	a.Must(a.PublishInTx(nil, retryproof.Event{Group: "a"}, retryproof.Event{Group: "b", Type: "bad"}))
+	a.DrainFor(time.Minute)
+	apptest.Equal(t, "unsent events", a.Stats().OutboxEvents, 0)
+	apptest.Equal(t, "dead letters", a.Stats().OutboxDeadLetters, 1)
 }
 
 // countedError counts how often its text is built.
