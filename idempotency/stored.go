@@ -18,6 +18,12 @@ type storedResponse struct {
 	failed      bool // the response reports a final failure
 }
 
+// successWithoutBody stands in for the response of a request that has succeeded, if the handler's own
+// response is not available.
+func successWithoutBody() storedResponse {
+	return storedResponse{Response: Response{Status: http.StatusOK}, bodyDropped: true}
+}
+
 func (s storedResponse) state() retrytype.State {
 	if s.failed {
 		return retrytype.StateFailed
