@@ -57,6 +57,8 @@ var ErrSkipped = retrytype.Reject(retrytype.CodeUnavailable,
 
 // SendEach helps to implement Queue.Send for a destination that accepts one message at a time. It
 // calls send for each message in order; after a failure, the rest of that group gets [ErrSkipped].
+//
+// Pass it all the messages of the Send, in their order, because the results belong to them by position.
 func SendEach(messages []Message, send func(Message) error) error {
 	results := make(SendErrors, len(messages))
 	failed := map[string]bool{}
