@@ -13,21 +13,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/testing/apptest"
-	"github.com/retryproof/retryproof/js"
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/store/sqlite"
 )
 
 // The guide to HTTP handlers quotes spendToken and payWithToken.
@@ -259,11 +253,8 @@ func classifyFallback(t *testing.T) string {
 // tokenShop issues single-use tokens, and can lose the reply to a payment. Each test adds its own
 // route for POST /payments.
 type tokenShop struct {
-	t      *testing.T
-	db     *sqlite.Store
-	client *retryproof.Client[*sql.Tx]
-	keys   *idempotency.Keys[*sql.Tx]
-	mux    *http.ServeMux
+	*paymentShop
+	keys *idempotency.Keys[*sql.Tx]
 
 	mu           sync.Mutex
 	loseNext     bool
@@ -290,41 +281,20 @@ type connectionKey struct{}
 
 func newTokenShop(t *testing.T) *tokenShop {
 	t.Helper()
-	start(t) // skips the test if there is no browser
-
-	db, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(t.TempDir(), "shop.db"), Migrate: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = db.Close() })
-
-	const schema = "CREATE TABLE tokens (token text PRIMARY KEY); CREATE TABLE payments (cents integer)"
-	if _, err := db.Pool().ExecContext(t.Context(), schema); err != nil {
-		t.Fatal(err)
-	}
-
-	// The clock stands still, so that a busy machine cannot end a request or its lease. It is ahead,
-	// because the store compares some deadlines with the real time.
-	config := apptest.QuietConfig(t)
-	config.Clock = clocktest.New(time.Now().Add(time.Hour))
-	client, err := retryproof.New(db, config)
-	if err != nil {
+	shop := newPaymentShop(t)
+	if _, err := shop.db.Pool().ExecContext(t.Context(), "CREATE TABLE tokens (token text PRIMARY KEY)"); err != nil {
 		t.Fatal(err)
 	}
 
 	buyer := func(*http.Request) (string, error) { return "ann", nil }
-	keys := idempotency.New(client, idempotency.Config{Caller: buyer})
-	return &tokenShop{t: t, db: db, client: client, keys: keys, mux: http.NewServeMux()}
+	keys := idempotency.New(shop.client, idempotency.Config{Caller: buyer})
+	return &tokenShop{paymentShop: shop, keys: keys}
 }
 
 // open starts the server, and returns a tab with a client that has these further options. The
 // client gets a new token for each attempt, so a token that arrives twice was resent by the browser.
 func (s *tokenShop) open(options string) *tab {
 	s.t.Helper()
-	s.mux.Handle("GET /retryproof.js", http.FileServerFS(js.Files))
-	s.mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, `<!doctype html><meta charset="utf-8"><link rel="icon" href="data:,">`)
-	})
 	s.mux.HandleFunc("POST /tokens", func(w http.ResponseWriter, r *http.Request) {
 		token := rand.Text()
 		if _, err := s.db.Pool().ExecContext(r.Context(), "INSERT INTO tokens VALUES ($1)", token); err != nil {
@@ -362,11 +332,6 @@ func (p *tab) tapPay(want string) {
 	if err != nil || got != want {
 		p.fatalf("outcome: got %q, %v, want %q", got, err, want)
 	}
-}
-
-func (s *tokenShop) pay(ctx context.Context, tx *sql.Tx) error {
-	_, err := tx.ExecContext(ctx, "INSERT INTO payments VALUES (3000)")
-	return err
 }
 
 // keyedPayment returns a route that pays once per key, and checks no token.
@@ -461,14 +426,5 @@ func (s *tokenShop) wantResend(status int) {
 	defer s.mu.Unlock()
 	if !slices.Equal(s.resendStatus, []int{status}) {
 		s.t.Errorf("statuses of the browser's resends: got %v, want [%d]", s.resendStatus, status)
-	}
-}
-
-func (s *tokenShop) wantPayments(want int) {
-	s.t.Helper()
-	var got int
-	err := s.db.Pool().QueryRowContext(s.t.Context(), "SELECT count(*) FROM payments").Scan(&got)
-	if err != nil || got != want {
-		s.t.Errorf("payments: got %d, %v, want %d", got, err, want)
 	}
 }
