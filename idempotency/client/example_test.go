@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/idempotency/client"
 )
@@ -61,6 +62,26 @@ func ExampleOpenFileJournal() {
 	// Output:
 	// a key of 32 characters
 	// 201 0 unfinished
+}
+
+// A long-running process prunes the journal, which would otherwise keep every named request.
+func ExampleNewMemoryJournal() {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer server.Close()
+
+	journal := client.NewMemoryJournal()
+	transport, _ := client.NewTransport(client.Config{Journal: journal})
+	httpClient := http.Client{Transport: transport}
+
+	ctx := client.WithIntent(context.Background(), "order-42-pay")
+	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, server.URL, strings.NewReader(`{"amount":3000}`))
+	resp, _ := httpClient.Do(r)
+	_ = resp.Body.Close()
+
+	// Do this every hour. The application resends a request for at most three days.
+	pruned, err := journal.Prune(ctx, time.Now().Add(-7*24*time.Hour))
+	fmt.Println(pruned, err)
+	// Output: 0 <nil>
 }
 
 // lossy simulates a network that drops the payment request, and a server that
