@@ -24,6 +24,7 @@ func TestOutcomeOf_DefaultsToUnknown(t *testing.T) {
 		{"wrapped", fmt.Errorf("a: %w", fmt.Errorf("b: %w", rejected)), retrytype.NotDone, retrytype.CodeTooLate},
 		{"joined with a plain one", errors.Join(errors.New("x"), rejected), retrytype.Unknown, retrytype.CodeTooLate},
 		{"a plain one comes last", errors.Join(rejected, errors.New("x")), retrytype.Unknown, retrytype.CodeTooLate},
+		{"a plain one in the middle", errors.Join(rejected, errors.New("x"), rejected), retrytype.Unknown, retrytype.CodeTooLate},
 		{"joined with done", errors.Join(rejected, &retrytype.Error{Outcome: retrytype.Done}), retrytype.Unknown, retrytype.CodeTooLate},
 		{"joined, all alike", errors.Join(rejected, nil, fmt.Errorf("a: %w", rejected)), retrytype.NotDone, retrytype.CodeTooLate},
 		{"two verbs", fmt.Errorf("%w: %w", errors.New("x"), rejected), retrytype.Unknown, retrytype.CodeTooLate},

@@ -217,6 +217,14 @@ func TestEnsure_CanceledContextLendsNoFailure(t *testing.T) {
 			return store.Unconfirmed(context.Cause(ctx))
 		})
 		wantNoDecline(apptest.ErrOf(m.Op.Ensure(ctx, retryproof.Scope{Caller: "bob", Key: "k2"}, "bob")))
+
+		// This Ensure is interrupted before its first read, so it does not know that ann has paid.
+		ctx, interrupt = context.WithCancelCause(m.Context())
+		m.Database.On("read", func(read func() error) error {
+			interrupt(otherDecline)
+			return read()
+		})
+		wantNoDecline(apptest.ErrOf(m.Op.Ensure(ctx, apptest.Scope, "ann")))
 	})
 }
 
