@@ -71,6 +71,18 @@ test('a call does not resend after the device has slept during authorize', async
   assert.equal(sent.length, 1);
 });
 
+test('resume does not resend after a sleep in its first attempt, whatever its budget', async () => {
+  const { client, clock, journal } = setup([network()]);
+  await sendOnce(client);
+
+  const authorize = () => {
+    clock.time += 31 * DAY;
+    return {};
+  };
+  const later = setup([paid], { journal, clock, authorize, budget: Infinity });
+  assert.deepEqual((await later.client.resume()).map(summary), ['too-old']);
+});
+
 test('a tap does not resend after the device has slept while another tab held the intent', async () => {
   const locks = new FakeLocks();
   const { client, clock, sent } = setup([network(), paid], { locks });
@@ -135,6 +147,24 @@ test('a tap is sent even if it finds a resume that has slept', async () => {
 
   assert.deepEqual((await client.resume()).map(summary), ['too-old']);
   assert.equal(summary(await tap), 'done');
+});
+
+test('a short maxAge ends the retries of a tap, but only if it may have run', async () => {
+  const busy = { status: 429, headers: { 'retry-after': '2' } };
+  for (const [first, want] of [[{ ...busy, status: 503 }, 'too-old'], [busy, 'done']]) {
+    const { client } = setup([first, paid], { maxAge: 1000 });
+    assert.equal(summary(await client.send(request)), want);
+  }
+});
+
+test('a changed request is not told to retry an intent that is too old', async () => {
+  for (const [days, advice] of [[27, /retry\(\)/], [29, /release\(\)/]]) {
+    const { client, clock } = setup([network()]);
+    await sendOnce(client);
+    clock.time += days * DAY;
+
+    await assert.rejects(client.send({ ...request, body: { amount: 1 } }), { code: 'intent-changed', message: advice });
+  }
 });
 
 test('maxAge must be positive', () => {
