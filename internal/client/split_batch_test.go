@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -128,6 +129,10 @@ func TestPublish_SplitBatchKeepsCodeAndRetryAfter(t *testing.T) {
 
 	a := apptest.NewApp(t, func(c *retryproof.Config) { c.Queue = sender })
 	a.Must(a.PublishInTx(nil, retryproof.Event{}))
+	_, err := a.Step("relay")
+	apptest.Equal(t, "code", retrytype.CodeOf(err), retrytype.CodeRateLimited)
+	apptest.Equal(t, "the error counts the results", strings.Contains(fmt.Sprint(err), "3 results"), true)
+
 	apptest.Idle(59*time.Minute, a)
 	apptest.Equal(t, "sends within RetryAfter", sends, 1)
 
