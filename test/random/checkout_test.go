@@ -174,7 +174,7 @@ func (w *world) payDebts(c *checkout, record saga.Record[basket]) (settled bool)
 		if !isUndo(step.Name) || step.State == retrytype.StateSucceeded {
 			continue
 		}
-		if step.Name == "refund" && c.refundDismissed.Load() || step.Name == "release" && c.releaseDismissed.Load() {
+		if c.dismissed(step.Name) {
 			settled = true
 			continue
 		}
@@ -192,8 +192,9 @@ func (w *world) payDebts(c *checkout, record saga.Record[basket]) (settled bool)
 		}
 
 		// Nor may the stock be released if a wrong decision has undone a checkout that was shipped in lost commits.
-		shippedAnyway := c.misjudged.Load() != nil && len(c.effectsOf("ship")) > 0
-		if shippedAnyway && step.Name == "release" && !slices.Contains(listed[i].Actions, admin.CallAgain) {
+		// The library must have reported that as a conflict.
+		stoppedByConflict := !slices.Contains(listed[i].Actions, admin.CallAgain) && w.hasConflict(step.ID)
+		if step.Name == "release" && c.undoneDespiteLostShipment() && stoppedByConflict {
 			c.releaseDismissed.Store(w.act(command(admin.DismissFailure, string(step.ID))) == admin.Done)
 			return false
 		}
@@ -214,6 +215,27 @@ func (w *world) payDebts(c *checkout, record saga.Record[basket]) (settled bool)
 		return false
 	}
 	return settled
+}
+
+// dismissed reports whether an operator has settled an undo by hand.
+func (c *checkout) dismissed(undo string) bool {
+	switch undo {
+	case "refund":
+		return c.refundDismissed.Load()
+	case "release":
+		return c.releaseDismissed.Load()
+	}
+	return false
+}
+
+// undoneDespiteLostShipment reports whether an operator has misjudged a checkout that was shipped in lost commits.
+func (c *checkout) undoneDespiteLostShipment() bool {
+	c.mu.Lock()
+	rewoundAt := c.rewoundAt
+	c.mu.Unlock()
+
+	beforeLoss := func(e stepEffect) bool { return !e.claimedAt.After(rewoundAt) }
+	return c.misjudged.Load() != nil && slices.ContainsFunc(c.effectsOf("ship"), beforeLoss)
 }
 
 // finishCheckouts waits for every checkout to end, with an operator's help where that is justified.

@@ -159,6 +159,7 @@ func (w *world) loseCommits() {
 			f.claimedBeforeLoss = f.claimedBeforeLoss || v.record.State == retrytype.StatePending
 		})
 	}
+	w.noteAwaitedStops()
 	w.promote(backup, !unannounced)
 	w.rewind(takenAt)
 	w.rewindCheckouts()
@@ -192,16 +193,48 @@ func (w *world) loseCommits() {
 }
 
 // awaitWitnesses reports whether a provider has been called since a backup was taken. If so, it waits
-// until every replica can know that. Otherwise nothing would tell the backup from the database.
+// until every replica must know that. Otherwise nothing would tell the backup from the database.
 func (w *world) awaitWitnesses(takenAt time.Time) bool {
-	calledSince := func(j *job) bool {
-		return slices.ContainsFunc(j.seen().calls, func(c call) bool { return c.began.After(takenAt) })
+	var since []time.Time
+	for _, j := range w.jobs() {
+		for _, c := range j.seen().calls {
+			if c.began.After(takenAt) {
+				since = append(since, c.began)
+			}
+		}
 	}
-	if !slices.ContainsFunc(w.jobs(), calledSince) {
+	if len(since) == 0 {
 		return false
 	}
-	w.awaitCalm()
+
+	firstCall := slices.MinFunc(since, time.Time.Compare)
+	time.Sleep(time.Until(firstCall.Add(w.counterLag())))
+
+	// A replica that has had trouble just before the call may have been backing off since.
+	if !w.wasCalmSince(firstCall.Add(-calmPeriod)) {
+		w.awaitCalm()
+	}
 	return true
+}
+
+// counterLag returns how long after a call every healthy replica knows of it, as docs/reference/lost-runs.md says.
+func (w *world) counterLag() time.Duration {
+	poll := cmp.Or(w.settings.client.PollInterval, time.Second) * 5 / 4 // with its jitter
+
+	raised := time.Second + poll + slowStatement
+	if len(w.slots) == 1 {
+		return raised
+	}
+	return raised + 10*time.Second + poll + slowStatement
+}
+
+// calmPeriod exceeds a replica's longest pause after errors, and that between two reads of the counter.
+const calmPeriod = 15 * time.Second
+
+// wasCalmSince reports whether no replica has had trouble with the database since t.
+func (w *world) wasCalmSince(t time.Time) bool {
+	troubled := func(r *replica) bool { return r.hadTrouble(t, time.Now()) || r.isStalled() }
+	return !slices.ContainsFunc(w.replicas(), troubled)
 }
 
 // awaitCalm waits until the replicas have reached the database for long enough that even an idle one
@@ -209,10 +242,9 @@ func (w *world) awaitWitnesses(takenAt time.Time) bool {
 func (w *world) awaitCalm() {
 	for calm := false; !calm; {
 		since, wasDown := time.Now(), w.database.down.active()
-		time.Sleep(15 * time.Second)
+		time.Sleep(calmPeriod)
 
-		troubled := func(r *replica) bool { return r.hadTrouble(since, time.Now()) || r.isStalled() }
-		calm = !wasDown && !slices.ContainsFunc(w.replicas(), troubled)
+		calm = !wasDown && w.wasCalmSince(since)
 		calm = calm || time.Since(w.began) > w.recoveryBound()
 	}
 }

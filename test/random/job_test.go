@@ -84,6 +84,9 @@ type facts struct {
 
 	sentBeforeSwitchover bool // the success of an email was stored by then
 
+	ensuring     int  // how many calls of Ensure are waiting for a render
+	stopSurvives bool // the database has lost a render's GiveUp, which such a call may have read
+
 	broken bool // it has violated a rule
 }
 

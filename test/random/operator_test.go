@@ -114,17 +114,24 @@ func (w *world) steer() {
 	}
 
 	cancels := w.chance(40)
+	noteSteered := func(f *facts) {
+		f.canceled = f.canceled || cancels
+		f.hurried = f.hurried || !cancels
+	}
 	for _, v := range w.observe() {
 		if v.record.ID == item.ID {
-			v.note(func(f *facts) {
-				f.canceled = f.canceled || cancels
-				f.hurried = f.hurried || !cancels
-			})
+			v.note(noteSteered)
 		}
 		if v.Job == item.Input && cancels {
 			v.note(noteEventDoomed)
 		}
 	}
+	for _, j := range w.rendering.jobs {
+		if j.seen().id == item.ID {
+			j.note(noteSteered)
+		}
+	}
+
 	if cancels {
 		w.act(command(admin.Cancel, string(item.ID)))
 	} else {

@@ -116,7 +116,10 @@ func (r *replica) ensureRender(ctx context.Context, j *job) {
 	ctx, cancel := context.WithTimeout(ctx, w.faultDuration(20*time.Second))
 	defer cancel()
 
+	j.note(func(f *facts) { f.ensuring++ })
 	reply, err := r.render.Ensure(ctx, j.scope, j.order, j.item().Options...)
+	j.note(func(f *facts) { f.ensuring-- })
+
 	w.log(j.Job, "%s has ensured it: %q, %v", r, reply, err)
 	if w.has(failover, restores) {
 		return // the result may just have been lost
@@ -137,12 +140,21 @@ func (r *replica) giveUpRender(ctx context.Context, j *job) {
 		if err := r.render.GiveUp(ctx, tx, j.scope); err != nil {
 			return err
 		}
-		j.note(func(f *facts) { f.canceled = true })
 		return r.write(ctx, tx, j, givenUp, "")
 	})
 	r.world.log(j.Job, "%s has given it up: %v", r, err)
 	if err == nil {
 		j.note(func(f *facts) { f.canceledAt = time.Now() })
+	}
+}
+
+// noteAwaitedStops is called just before the database loses commits. If those include a whole render, a waiting
+// Ensure stores it again with the stop that it has read.
+func (w *world) noteAwaitedStops() {
+	for _, j := range w.rendering.jobs {
+		if v := w.view(j); v.count(givenUp) > 0 && v.ensuring > 0 {
+			j.note(func(f *facts) { f.stopSurvives = true })
+		}
 	}
 }
 
@@ -204,9 +216,9 @@ func (r *replica) talkToRenderer(ctx context.Context, j *job) (callResult, error
 func (v view) checkRenderAttempt(r *replica) *problem {
 	w := v.world
 	switch {
-	case time.Until(v.at) > clockError && !w.has(steering):
+	case time.Until(v.at) > clockError && !v.hurried:
 		return broken(unwanted, "it is called %v early", time.Until(v.at))
-	case w.has(failover, restores, switchover):
+	case w.has(failover, restores):
 		return nil // calls that may have been lost are not counted
 	case v.count(reserved) == 0:
 		return broken(unwanted, "it is called, although no Prepare has committed")
@@ -280,11 +292,9 @@ func (v view) checkAbandonedRender() *problem {
 	case "gave-up":
 		justified = v.usedAttempts()+w.unmadeCalls(v.id) >= w.rendering.maxCalls
 	case "stopped":
-		// If the database loses the request, a waiting Ensure stores it again with the stop that it has seen.
-		lostStop := v.facts.canceled && w.has(failover, restores)
-		justified = v.count(givenUp) > 0 || lostStop || w.has(steering)
+		justified = v.count(givenUp) > 0 || v.stopSurvives
 	case "canceled":
-		justified = w.has(steering)
+		justified = v.facts.canceled
 	}
 	if !justified {
 		return broken(lost, "it has failed as %q after %d calls", code, v.usedAttempts())

@@ -5,6 +5,7 @@ package random
 
 import (
 	"context"
+	"strings"
 	"testing/synctest"
 	"time"
 
@@ -78,7 +79,9 @@ func (w *world) skipsTaxes() bool { return w.rolledBack.Load() && time.Since(w.b
 
 // lacksHandler reports whether the rollback explains a dead letter.
 func (w *world) lacksHandler(letter admin.DeadLetter) bool {
-	return w.has(rollback) && letter.Subscription == auditing && letter.Type == taxed
+	ofAddedType := letter.Subscription == auditing && letter.Type == taxed
+	blamesRelease := strings.Contains(letter.Reason, "rolled back") || strings.Contains(letter.Reason, "unknown message type")
+	return w.has(rollback) && ofAddedType && blamesRelease
 }
 
 // rollForward deploys the newer release again.
