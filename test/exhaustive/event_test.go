@@ -275,14 +275,27 @@ func (w *world) operate(action string) {
 	if command.Kind == admin.Pause {
 		w.clock.Advance(2 * lag)
 		w.act(func(p *process) { p.step("recover:pay") })
-		command.Kind = admin.Resume
-		if w.submit(command) == admin.Failed { // a resume may not overtake a cancel that a fault has left queued
-			w.act(func(p *process) { p.step("admin") })
-			w.submit(command)
-		}
+		w.resume(command.Targets)
 		w.clock.Advance(time.Second)
 		w.stir()
 	}
+}
+
+// resume ends a pause. Only a cancel that a fault has left queued may reject that, until it has run.
+func (w *world) resume(queues []string) {
+	command := admin.Command{Kind: admin.Resume, Targets: queues}
+	if w.submit(command) != admin.Failed {
+		return
+	}
+
+	isQueuedCancel := func(a admin.Action) bool { return a.Kind == admin.Cancel && a.Status == admin.Queued }
+	actions := must(w.process.console().Actions(context.Background(), admin.Filter{})).Items
+	if !slices.ContainsFunc(actions, isQueuedCancel) {
+		w.wrongAnswer = "the operator cannot resume the queue, although no cancel is queued"
+	}
+
+	w.act(func(p *process) { p.step("admin") })
+	w.submit(command)
 }
 
 // noteWrite notes a commit of the record. A stop begins or ends with that commit, and not when its action

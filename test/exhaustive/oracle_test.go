@@ -331,8 +331,10 @@ func (r *request) isEarlyCopyOf(first *request) bool {
 func (w *world) allowedEffects() int {
 	requested := w.accepted[string(admin.CallAgain)]
 	switch {
-	case w.setting.givesUp(): // a run that a failover overtakes uses no attempt
+	case w.setting.repeat == job: // a run that a failover overtakes uses no attempt
 		return copies + requested + max(w.lostCalls, w.had[failover])
+	case w.setting.repeat == freely:
+		return copies + requested + w.lostCalls
 	case w.setting.repeat == upTo && w.everHad(func(r release) bool { return r.search == noSearch }):
 		return copies + requested
 	}
