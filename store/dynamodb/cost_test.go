@@ -165,6 +165,68 @@ func (j job) measure(t *testing.T, a *app, m *meter) {
 	}
 }
 
+// The budget of Start includes raising the counter that reveals a restore, which most calls of a busy process skip.
+func TestCost_StartRaisesTheCounterOnceASecond(t *testing.T) {
+	t.Parallel()
+	metered(t, false, func(t *testing.T, a *app, m *meter) {
+		t.Helper()
+		r := a.define(operation{})
+		a.step("")
+		m.take()
+
+		for i, want := range []float64{2, 0} {
+			a.start(r, retrytype.Key(strconv.Itoa(i)), payload)
+			equal(t, "calls", a.step("recover"), 1)
+			equal(t, "write units of the counter", m.take().byPartition["work_queues"], want)
+		}
+	})
+}
+
+// The jobs above use an established type. These are the further write units of an event whose type is new.
+func TestCost_OfKeepingAnEvent(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name       string
+		withBroker bool
+		size       int
+		writes     float64
+	}{
+		{name: "without a broker", size: 100, writes: 7},
+		{name: "with a broker", withBroker: true, size: 100, writes: 9},
+		{name: "10 KB", size: 10 << 10, writes: 60},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			metered(t, c.withBroker, func(t *testing.T, a *app, m *meter) {
+				t.Helper()
+				ignore := func(context.Context, *dynamodb.Tx, retryproof.Message) error { return nil }
+				check(t, a.Subscribe("billing", ignore, retryproof.SubscriptionConfig{Types: []string{"order.paid"}}))
+				a.step("")
+
+				const events = 10
+				publishAndExpire := func() (writes float64) {
+					m.take()
+					for range events {
+						a.publish(strings.Repeat("x", c.size))
+						equal(t, "events sent", a.step("relay"), 1)
+						a.step("consume")
+					}
+					a.advance(4 * time.Hour)
+					a.step("subscriptions")
+					return m.take().writes
+				}
+				kept, established := publishAndExpire(), publishAndExpire()
+
+				writes := (kept - established) / events
+				t.Logf("keeping an event: %v write units", writes)
+				if writes <= 0 || writes > c.writes {
+					t.Errorf("want some write units, and at most %v", c.writes)
+				}
+			})
+		})
+	}
+}
+
 func TestStartMany_TakesTheDocumentedNumberOfItems(t *testing.T) {
 	t.Parallel()
 	a := newApp(t, clientOf(testservice.DynamoDB(t)), tableName(), retryproof.Config{})
