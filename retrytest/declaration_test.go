@@ -288,6 +288,15 @@ func TestRun_WindowOutlastsTheProvidersKeys(t *testing.T) {
 	expect(t, "a short checkout", bankCase(viaServe, keeps(day), checkout), "")
 }
 
+// Run extends Retention.Results for a long downtime, which the test's author must not be warned about.
+func TestRun_ReportHasNoWarningAboutItsOwnRetention(t *testing.T) {
+	t.Parallel()
+	report := run(t, bankCase(viaServe, []*bank{{keyLifetime: time.Hour}}, within(23*time.Hour)))
+	if report == "" || strings.Contains(report, "idempotency keys expire") {
+		t.Errorf("got %q, want a report without that warning", report)
+	}
+}
+
 // The downtime also runs schedules, whose effects are no duplicates.
 func TestRun_LongDowntimeBlamesOnlyTheRepeatedCall(t *testing.T) {
 	t.Parallel()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"connectrpc.com/connect"
 	"google.golang.org/grpc"
@@ -19,7 +20,10 @@ import (
 	retryconnect "github.com/retryproof/retryproof/contrib/connect"
 	retrygrpc "github.com/retryproof/retryproof/contrib/grpc"
 	"github.com/retryproof/retryproof/examples/rpc/shop"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
 )
 
 var tea = &shop.Order{Item: "tea", Quantity: 2}
@@ -266,6 +270,30 @@ func TestConfig_WholeServiceWithOptionalKey(t *testing.T) {
 	}
 	if transactions != 2 {
 		t.Errorf("got %d transactions, want one for each Place and none for Find", transactions)
+	}
+}
+
+func TestOptionalKey_RecordOfACallWithoutAKeyExpires(t *testing.T) {
+	t.Parallel()
+	db := memory.New()
+	client, err := retryproof.New(db, retryproof.Config{Service: "shop"})
+	check(t, err)
+	intercept, err := retrygrpc.Tx(client, retrygrpc.Config{Caller: ann, Methods: []string{service}, OptionalKey: true})
+	check(t, err)
+
+	place := func(context.Context, any) (any, error) { return &shop.Receipt{}, nil }
+	withKey := metadata.NewIncomingContext(t.Context(), metadata.Pairs("idempotency-key", "K1"))
+	for _, ctx := range []context.Context{t.Context(), withKey} {
+		_, err := intercept(ctx, tea, &grpc.UnaryServerInfo{FullMethod: service + "Place"}, place)
+		check(t, err)
+	}
+
+	_, err = store.Prune(t.Context(), db, time.Now().Add(31*24*time.Hour), retryproof.Tables(), nil)
+	check(t, err)
+	rows, err := db.List(t.Context(), store.List{Table: engine.RecordsTable(), Limit: 10})
+	check(t, err)
+	if len(rows) != 1 {
+		t.Errorf("got %d records, want only that of the call with a key", len(rows))
 	}
 }
 

@@ -4,11 +4,14 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -110,6 +113,29 @@ func TestRetention_KeysCanBeForeverWithShortResults(t *testing.T) {
 	a.Clock.Advance(100 * year)
 	a.WantStep("prune", 1)
 	a.WantError(deposit10(a), retrytype.Done, retrytype.CodeResultExpired)
+}
+
+// A release without Retention.Keys keeps a key only if its delete_at is never.
+func TestRetention_KeptKeySurvivesThePrunerOfAnEarlierRelease(t *testing.T) {
+	t.Parallel()
+	table := engine.RecordsTable()
+	deleteAt := slices.IndexFunc(table.Columns, func(c store.Column) bool { return c.Name == "delete_at" })
+
+	for _, keys := range []time.Duration{0, year} {
+		a := apptest.NewApp(t, keysFor(keys))
+		wantNever := func(when string) {
+			rows, err := a.DB().List(t.Context(), store.List{Table: table, Limit: 1})
+			a.Must(err)
+			apptest.Equal(t, "delete_at "+when, rows[0][deleteAt].Int, scheduler.Never.UnixMicro())
+		}
+
+		a.Must(deposit10(a))
+		wantNever("with the result")
+
+		a.Clock.Advance(2 * apptest.Month)
+		a.WantStep("prune", 1)
+		wantNever("without the result")
+	}
 }
 
 func TestNew_ChecksRetentionOfKeys(t *testing.T) {
