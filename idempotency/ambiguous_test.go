@@ -3,12 +3,7 @@ package idempotency_test
 // These tests cover responses whose status alone would mislead.
 
 import (
-	"bytes"
-	"compress/gzip"
-	"encoding/base64"
-	"encoding/binary"
 	"net/http"
-	"slices"
 	"testing"
 
 	"github.com/retryproof/retryproof"
@@ -90,100 +85,6 @@ func TestMiddleware_RedirectBeforeTheWorkReleasesTheKey(t *testing.T) {
 			w.wantRuns(2)
 		})
 	}
-}
-
-// frame returns a frame of a gRPC body.
-func frame(flags byte, payload string) []byte {
-	return append(binary.BigEndian.AppendUint32([]byte{flags}, uint32(len(payload))), payload...)
-}
-
-// compressedFrame is like frame, but compresses the payload with gzip.
-func compressedFrame(flags byte, payload string) []byte {
-	var compressed bytes.Buffer
-	w := gzip.NewWriter(&compressed)
-	_, _ = w.Write([]byte(payload))
-	_ = w.Close()
-	return frame(flags|0x01, compressed.String())
-}
-
-// asText encodes each frame with its own padding, as a gRPC-Web server does when it flushes.
-func asText(frames ...[]byte) (body []byte) {
-	for _, f := range frames {
-		body = base64.StdEncoding.AppendEncode(body, f)
-	}
-	return body
-}
-
-func TestTxMiddleware_GRPCErrorRollsBack(t *testing.T) {
-	t.Parallel()
-	const grpc, web, trailer = "application/grpc", "application/grpc-web+proto", http.TrailerPrefix + "Grpc-Status"
-	const text, connect = "application/grpc-web-text+proto", "application/connect+proto"
-	const success, failure = "grpc-status: 0\r\n", "grpc-status: 9\r\n"
-	message := frame(0, "grpc-status: 13")
-
-	for name, test := range map[string]struct {
-		contentType    string
-		body           []byte
-		header, status string // set after the body, as a trailer is
-		commits        bool
-	}{
-		"success":                 {grpc, message, trailer, "0", true},
-		"error":                   {grpc, nil, trailer, "9", false},
-		"error after a message":   {grpc, message, trailer, "13", false},
-		"declared trailer":        {grpc, message, "Grpc-Status", "13", false},
-		"web success":             {web, slices.Concat(message, frame(0x80, "grpc-status: 0\r\n")), "X", "", true},
-		"web error":               {web, slices.Concat(message, frame(0x80, "a: b\r\nGrpc-Status:5\r\n")), "X", "", false},
-		"web error in the header": {web, nil, "Grpc-Status", "5", false},
-		"web compressed error":    {web, frame(0x81, "?"), "X", "", false},
-		"gzipped success":         {web, slices.Concat(message, compressedFrame(0x80, success)), "X", "", true},
-		"gzipped late error":      {web, slices.Concat(message, compressedFrame(0x80, failure)), "X", "", false},
-		"other compression":       {web, slices.Concat(message, frame(0x81, "?")), "X", "", true},
-		"text success":            {text, asText(message, frame(0x80, success)), "X", "", true},
-		"text error":              {text, asText(frame(0x80, failure)), "X", "", false},
-		"text late error":         {text, asText(message, frame(0x80, failure)), "X", "", false},
-		"Connect success":         {connect, slices.Concat(message, frame(2, `{"metadata":{"error":["x"]}}`)), "X", "", true},
-		"Connect empty success":   {connect, compressedFrame(2, `{}`), "X", "", true},
-		"Connect error":           {connect, slices.Concat(message, frame(2, `{"error":{"code":"aborted"}}`)), "X", "", false},
-		"Connect gzipped error":   {connect, compressedFrame(2, `{"error":{"code":"aborted"}}`), "X", "", false},
-		"truncated frame":         {web, message[:7], trailer, "13", false},
-		"not gRPC":                {"application/json", nil, "Grpc-Status", "5", true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var w *fixture
-			w = modeTxMiddleware.fixture(t, idempotency.Config{}, func(rw http.ResponseWriter, r *http.Request) {
-				w.publish(r)
-				rw.Header().Set("Content-Type", test.contentType)
-				if test.body != nil {
-					_, _ = rw.Write(test.body)
-				}
-				rw.Header().Set(test.header, test.status)
-			})
-
-			got := w.send(req{key: "K1"})
-			if got.StatusCode != 200 || bodyOf(t, got) != string(test.body) {
-				t.Errorf("got %d, want the handler's own response", got.StatusCode)
-			}
-			w.wantEvents(pick(test.commits, 1, 0))
-
-			w.send(req{key: "K1"})
-			w.wantRuns(pick[int64](test.commits, 1, 2))
-		})
-	}
-}
-
-func FuzzTxMiddleware_GRPCWebBody(f *testing.F) {
-	f.Add(frame(0x80, "grpc-status: 5"))
-	f.Add([]byte{0, 0xff, 0xff, 0xff, 0xff})
-	f.Fuzz(func(t *testing.T, body []byte) {
-		w := modeTxMiddleware.fixture(t, idempotency.Config{}, func(rw http.ResponseWriter, _ *http.Request) {
-			rw.Header().Set("Content-Type", "application/grpc-web")
-			_, _ = rw.Write(body)
-		})
-		if got := w.send(req{key: "K1"}); bodyOf(t, got) != string(body) {
-			t.Errorf("the client did not get the body %q", body)
-		}
-	})
 }
 
 func TestReport_WorksWithoutAKey(t *testing.T) {

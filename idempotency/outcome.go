@@ -57,6 +57,17 @@ func classify(rec *recorder, sideEffect bool) outcome {
 	return unknownIf(rec.status/100 != 2, outcomeSucceeded)
 }
 
+// classifyRPCError is [classify] for a gRPC or Connect error. status stands for its code.
+func classifyRPCError(status int, sideEffect bool) outcome {
+	switch {
+	case sideEffect, status >= http.StatusInternalServerError:
+		return outcomeUnknown
+	case status == http.StatusNotFound, status == http.StatusConflict:
+		return outcomeFailed
+	}
+	return outcomeNotDone
+}
+
 func unknownIf(doubt bool, otherwise outcome) outcome {
 	if doubt {
 		return outcomeUnknown

@@ -254,6 +254,13 @@ func classifyErrors(result upstreamResult) outcome {
 	return unknown
 }
 
+// isRPC reports whether a request or response with these headers belongs to gRPC-Web or a Connect stream.
+// Their errors have the status 200, and the idempotency middleware finds them in the body.
+func isRPC(header http.Header) bool {
+	contentType := header.Get("Content-Type")
+	return strings.HasPrefix(contentType, "application/grpc") || strings.HasPrefix(contentType, "application/connect+")
+}
+
 // isGraphQL reports whether a request body is a GraphQL operation, or the hash of a persisted one.
 func isGraphQL(body []byte) bool {
 	if !bytes.Contains(body, []byte(`"query"`)) && !bytes.Contains(body, []byte(`"persistedQuery"`)) {

@@ -119,6 +119,50 @@ routes:
 	}
 }
 
+func TestOutcome_GRPCWebErrorIsNoSuccess(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		route        string
+		code         int
+		first, retry int // 200 is the upstream's response
+		calls        int64
+	}{
+		"success":                 {plainRoute, 0, 200, 200, 1},
+		"internal error":          {plainRoute, 13, 200, 503, 1},
+		"rejection":               {plainRoute, 16, 200, 200, 2},
+		"success with a lookup":   {lookupRoute, 0, 200, 200, 1},
+		"rejection with a lookup": {lookupRoute, 16, 503, 503, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			trailers := fmt.Sprintf("grpc-status: %d\r\n", c.code)
+			body := string([]byte{0x80, 0, 0, 0, byte(len(trailers))}) + trailers
+
+			s := newShop(t)
+			var calls atomic.Int64
+			s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+				calls.Add(1)
+				if r.Header.Get("Accept-Encoding") != "" {
+					t.Error("the upstream may compress its response, which would hide the error")
+				}
+				w.Header().Set("Content-Type", "application/grpc-web+proto")
+				fmt.Fprint(w, body)
+			})
+			p := start(t, s.URL, byAPIKey+noWait+c.route)
+
+			for _, want := range []int{c.first, c.retry} {
+				got := p.order("k1", "Content-Type", "application/grpc-web+proto", "Accept-Encoding", "gzip")
+				if got.status != want || want == 200 && got.body != body {
+					t.Errorf("got %q, want %d", got, want)
+				}
+			}
+			if calls.Load() != c.calls {
+				t.Errorf("the upstream got %d requests, want %d", calls.Load(), c.calls)
+			}
+		})
+	}
+}
+
 func TestOutcome_CompressedErrorIsUnknown(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
