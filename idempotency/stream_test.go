@@ -24,6 +24,11 @@ func swallowPanics(next http.Handler) http.Handler {
 // fetch sends the request with the key K1 over a real connection. The error is that of a broken response.
 func fetch(t *testing.T, h http.Handler, http2 bool) (status int, body string, _ error) {
 	t.Helper()
+	return fetchRequest(t, h, req{key: "K1"}, http2)
+}
+
+func fetchRequest(t *testing.T, h http.Handler, r req, http2 bool) (status int, body string, _ error) {
+	t.Helper()
 	server := httptest.NewUnstartedServer(h)
 	defer server.Close()
 	if server.EnableHTTP2 = http2; http2 {
@@ -32,7 +37,7 @@ func fetch(t *testing.T, h http.Handler, http2 bool) (status int, body string, _
 		server.Start()
 	}
 
-	resp, err := server.Client().Do(forServer(t, server, req{key: "K1"}))
+	resp, err := server.Client().Do(forServer(t, server, r))
 	if err != nil {
 		return 0, "", err
 	}
