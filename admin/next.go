@@ -91,11 +91,13 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, now time.Time)
 
 	// From here on, the service goes on by itself.
 	var doubt, warning string
-	if !rec.Retries() && (unknown || rec.State == engine.Unknown) {
-		doubt = r.Reason
-	}
-	if doubt != "" || !rec.Retries() && r.Stage == string(scheduler.Retrying) {
-		warning = notByHand
+	if !rec.Retries() { // a job or a free operation may run twice, so it needs neither
+		if unknown || rec.State == engine.Unknown {
+			doubt = r.Reason
+		}
+		if doubt != "" || r.Stage == string(scheduler.Retrying) {
+			warning = notByHand
+		}
 	}
 	coming := describeStep(r, now)
 

@@ -175,7 +175,8 @@ func checkBody(body, contentType string) error {
 
 	declared := jsonType.MatchString(contentType)
 	implied := contentType == "" && jsonStart.MatchString(strings.ReplaceAll(body, uniqueMark, "x"))
-	if body == "" || !declared && !implied {
+	meantAsJSON := declared || implied
+	if body == "" || !meantAsJSON {
 		return nil
 	}
 	if err := textfile.CheckEncoding([]byte(body)); err != nil {
