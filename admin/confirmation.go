@@ -7,6 +7,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -28,6 +29,8 @@ func (a *Admin) checkUnchanged(ctx context.Context, c Command, shown string) err
 	switch {
 	case c.Kind == NothingLost:
 		return a.checkNoLossSince(ctx, shownAt)
+	case c.Kind == Cancel:
+		return a.checkNotCanceled(ctx, c.Targets)
 	case c.Kind == CallAgain || rulesOutEffect:
 		return a.checkNoCallSince(ctx, c.Targets, shownAt)
 	}
@@ -45,6 +48,36 @@ func (a *Admin) checkNoLossSince(ctx context.Context, shownAt time.Time) error {
 	if loss.RestoredAt().After(shownAt) {
 		return invalid("the database has failed over since this page was shown; " +
 			"nothing was changed, so check the latest failover before you submit this again")
+	}
+	return nil
+}
+
+// checkNotCanceled rejects a form that cancels work for the second time. That action would succeed, and the
+// audit log would credit it to an operator who has changed nothing.
+func (a *Admin) checkNotCanceled(ctx context.Context, targets []string) error {
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	for _, id := range targets {
+		rec, err := a.service.IDs.Find(ctx, a.service.DB, retrytype.ID(id))
+		if err != nil {
+			return err
+		}
+		if rec == nil { // the action on a missing record fails when it runs
+			continue
+		}
+
+		// The request to cancel a saga is stored with its current step.
+		var r Request
+		if rec.SagaStatus != "" {
+			if err := a.addSaga(ctx, &r, rec); err != nil {
+				return err
+			}
+		}
+		sagaCanceled := r.Saga != nil && r.Saga.CancelRequested
+		if sagaCanceled || rec.CancelRequested || rec.State == engine.Void {
+			return invalid("%s has been canceled since this page was shown, so nothing was changed", id)
+		}
 	}
 	return nil
 }

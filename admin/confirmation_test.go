@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
 )
 
 var shownField = regexp.MustCompile(`name="shown" value="([^"]+)"`)
@@ -59,6 +60,28 @@ func TestConfirmation_IsRejectedAfterAnotherOperatorsCall(t *testing.T) {
 			equal(t, "its status", all(s, s.Actions, admin.Filter{})[0].Status, admin.Done)
 		}
 	}
+}
+
+func TestConfirmation_IsRejectedAfterAnotherOperatorsCancel(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	canceled, waiting := s.start("a", day), s.start("b", day)
+	s.runCheckouts(saga.Running)
+	checkout := string(must(s.Sagas(t.Context(), "any", admin.Filter{})).Items[0].ID)
+
+	for _, id := range []string{canceled, checkout} {
+		first, second := s.openForm("request?id="+id), s.openForm("request?id="+id)
+		equal(t, "first operator", first("kind=cancel&target="+id), http.StatusSeeOther)
+		equal(t, "second operator", second("kind=cancel&target="+id), http.StatusBadRequest)
+	}
+
+	list := s.openForm("work?state=scheduled")
+	equal(t, "a stale selection", list("kind=cancel&target="+waiting+"&target="+canceled), http.StatusBadRequest)
+	equal(t, "its other target", s.request(waiting).State, retrytype.StateScheduled)
+	equal(t, "actions in the audit log", len(all(s, s.Actions, admin.Filter{})), 2)
+
+	// A script may repeat its command after a lost response.
+	s.submit(s.Admin, command(admin.Cancel, canceled), admin.Done)
 }
 
 func TestConfirmation_NothingLostCoversNoLaterFailover(t *testing.T) {

@@ -163,6 +163,10 @@ func TestFilter_CallerSelectsExactlyThatCallersWork(t *testing.T) {
 	s.startFor(job, "", 1, later)
 	s.startFor(job, "tenant-1", 1, later, keyed("tenant-2", "caused by tenant-1"))
 
+	// A job's tenant may be a batch or a group that several callers share, so its caller takes precedence.
+	anns := s.startFor(job, "ann", 1, later, retryproof.ForTenant("tenant-1"))
+	s.wantWork("scheduled", admin.Filter{Caller: "ann"}, anns)
+
 	for _, limit := range []int{1, 2, 7, 50} {
 		s.wantWork("scheduled", admin.Filter{Caller: "tenant-1", Limit: limit}, own)
 		s.wantWork("", admin.Filter{Caller: "tenant-1", Name: "mail", Limit: limit}, own)

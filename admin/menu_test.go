@@ -37,3 +37,45 @@ func TestMenu_OmitsUnusedFeatures(t *testing.T) {
 	client = newShop(t).client
 	equal(t, "every feature", menu(""), "overview work conflicts dead-letters queues actions")
 }
+
+var (
+	nameMenu   = regexp.MustCompile(`(?s)<select name="name".*?</select>`)
+	menuOption = regexp.MustCompile(`<option value="([^"]+)" (selected)?>([^<]+)`)
+)
+
+func TestNameMenu_ListsEachNameOnce(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.runCheckouts()
+	s.step("admin")
+
+	const billing, checkout, pay = "billing (subscription)", "checkout (saga)", "pay (operation)"
+	for _, c := range []struct {
+		page, name string
+		selected   string
+		added      int // choices that the unfiltered page lacks
+	}{
+		{"work?state=waiting", "operation/pay", pay, 0},
+		{"work?state=waiting", "pay", pay, 0},
+		{"work?state=waiting", "billing", billing, 0},
+		{"work?state=waiting", "group/checkout", checkout, 0},
+		{"work?state=sagas", "group/checkout", checkout, 0},
+		{"dead-letters?", "subscription/billing", billing, 0},
+		{"work?state=waiting", "checkout.ship", "checkout.ship", 1}, // one step is less than its saga
+	} {
+		choices := func(page string) [][]string {
+			menu := nameMenu.FindString(send(s.console(), "GET /"+page, "").Body.String())
+			return menuOption.FindAllStringSubmatch(menu, -1)
+		}
+		page := c.page + "&name=" + c.name
+		equal(t, "choices on "+page, len(choices(page)), len(choices(c.page))+c.added)
+
+		var selected []string
+		for _, choice := range choices(page) {
+			if choice[2] != "" {
+				selected = append(selected, choice[1], choice[3])
+			}
+		}
+		equal(t, "selected on "+page, strings.Join(selected, ": "), c.name+": "+c.selected)
+	}
+}

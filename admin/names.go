@@ -185,10 +185,17 @@ func (v *view) NameChoices() (choices []workName) {
 
 	for _, q := range v.summary().Queues {
 		names := v.filterNames(q)
-		if len(names) == 0 || has(names[0]) || v.Page == "actions" || v.Page == "conflicts" {
+		if len(names) == 0 || v.Page == "actions" || v.Page == "conflicts" {
 			continue
 		}
+
 		choice := workName{Filter: names[0]}
+		if v.isSynonym(current, names) {
+			choice.Filter = current
+		}
+		if has(choice.Filter) {
+			continue
+		}
 		choice.Title, choice.Noun = nameOf(q)
 		choices = append(choices, choice)
 	}
@@ -198,4 +205,16 @@ func (v *view) NameChoices() (choices []workName) {
 		choices = append(choices, workName{Title: current, Filter: current})
 	}
 	return choices
+}
+
+// isSynonym reports whether a filter selects the same items as the first of names, which are those of
+// [view.filterNames]. For example, "email" stands for "operation/email".
+func (v *view) isSynonym(filter string, names []string) bool {
+	if v.Page != "work" || v.Query.Get("state") == sagasState {
+		return slices.Contains(names, filter)
+	}
+
+	// Here a name may select only one step of a saga, or another kind of queue with that name.
+	queues := v.summary().Queues
+	return slices.Equal(selectQueues(queues, filter), selectQueues(queues, names[0]))
 }
