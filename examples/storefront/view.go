@@ -51,12 +51,17 @@ func (s *shop) showOrder(w http.ResponseWriter, r *http.Request) error {
 
 // extraPayments reads the state of each refund from its operation, so it also shows what an operator has done.
 func (s *shop) extraPayments(ctx context.Context, o order) ([]extraPayment, error) {
+	// An open order has none. If it has ended since it was read, the next poll shows them.
+	extras := []extraPayment{}
+	if o.State == orderOpen {
+		return extras, nil
+	}
+
 	ids, err := readExtraPayments(ctx, s.db, o)
 	if err != nil {
 		return nil, err
 	}
 
-	extras := []extraPayment{}
 	for _, id := range ids {
 		refund, err := s.refund.Get(ctx, s.refund.ID(refundScope(o, id)))
 		if err != nil {

@@ -89,6 +89,7 @@ func storefrontShowsRefunds(t *testing.T, program string) {
 	p.follow("#approve")
 	p.awaitOrder("paid", "has been refunded")
 	other.awaitOrder("paid", "has been refunded")
+	other.awaitOrder("paid", "an extra payment")
 
 	order = p.newOrder()
 	p.follow("#link")
@@ -99,6 +100,7 @@ func storefrontShowsRefunds(t *testing.T, program string) {
 	p.press("#dispute")
 	p.follow("#approve")
 	p.awaitOrder("canceled", "refund has failed")
+	p.awaitOrder("canceled", "arrived after the order was canceled")
 	p.onPhone("storefront-refund-failed")
 	p.docsScreenshot("storefront", 560, 390, chromedp.CaptureScreenshot())
 }
