@@ -96,6 +96,23 @@ func LoadTokens(files ...TokenFile) (*Tokens, error) {
 	return t, t.load()
 }
 
+// CheckNotEmpty returns an error for each file that has no token. Such a file is valid, because emptying it
+// revokes its tokens, but a deployment may also have failed to fill it.
+func (t *Tokens) CheckNotEmpty() error {
+	hasTokens := map[Role]bool{}
+	for who := range *t.known.Load() {
+		hasTokens[who.Role] = true
+	}
+
+	var errs []error
+	for _, f := range t.files {
+		if !hasTokens[f.Role] {
+			errs = append(errs, cli.Misusef("%s %s has no token: add one, or remove the setting", f.Setting, f.Path))
+		}
+	}
+	return errors.Join(errs...)
+}
+
 // ReloadTask returns the background task that reloads the bearer token files when they change.
 func (t *Tokens) ReloadTask(log *slog.Logger) extend.Task {
 	return extend.Task{Name: "tokens", RunOnce: t.reloader(log), Interval: 2 * time.Second}

@@ -77,8 +77,16 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	}
 
 	if c.Check {
+		if err := operators.CheckNotEmpty(); err != nil {
+			return err
+		}
 		_, err := fmt.Fprintln(out.Stdout, "the configuration is valid")
 		return err
+	}
+
+	// A proxy whose tokens have all been revoked must still be able to restart.
+	if err := operators.CheckNotEmpty(); err != nil {
+		log.Warn("a token file is empty, so it lets no one sign in to the console", "error", err)
 	}
 
 	s := &service{config: config, log: log, front: front, operators: operators}
