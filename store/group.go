@@ -76,8 +76,8 @@ func (g *group) Update(ctx context.Context, op Op) error {
 	}
 
 	// SkipLocked makes locked rows look absent. In a shared transaction they would look absent to the
-	// other updates too, so op runs alone.
-	if op.SkipLocked {
+	// other updates too, so op runs alone. So does one with Lists, which would miss the others' writes.
+	if op.SkipLocked || len(op.Lists) > 0 {
 		return g.updateAlone(ctx, op)
 	}
 

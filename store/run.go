@@ -33,6 +33,11 @@ type skipper interface {
 	ReadUnlocked(ctx context.Context, keys []Key) ([]Row, error)
 }
 
+// lister is a [Session] that implements [Op.Lists]. ReadAndList is like Read, and then runs the queries.
+type lister interface {
+	ReadAndList(ctx context.Context, keys []Key, lists []List) (rows []Row, listed [][]Row, _ error)
+}
+
 // ErrRaced is returned by a [Session] that wrote nothing because a concurrent transaction changed a
 // row that it read or inserted the same key. [Run] retries the update.
 var ErrRaced = errors.New("store: row was changed concurrently")
@@ -100,6 +105,12 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 		}
 	}
 
+	if s, ok := s.(lister); ok && len(op.Lists) > 0 {
+		if err := tx.readAndList(ctx, s, misses, op.Lists); err != nil {
+			return err
+		}
+	}
+
 	for range maxReruns {
 		err := tx.read(ctx, s.Read, misses)
 		if err != nil {
@@ -148,6 +159,15 @@ func (tx *Tx) read(ctx context.Context, fetch func(context.Context, []Key) ([]Ro
 		tx.found(k, rows[i])
 	}
 	return nil
+}
+
+// readAndList is like [Tx.read], and also stores the results of lists for [Tx.Listed].
+func (tx *Tx) readAndList(ctx context.Context, s lister, keys []Key, lists []List) error {
+	fetch := func(ctx context.Context, keys []Key) (rows []Row, err error) {
+		rows, tx.listed, err = s.ReadAndList(ctx, keys, lists)
+		return rows, err
+	}
+	return tx.read(ctx, fetch, keys)
 }
 
 // SortedKeys returns keys in locking order, without duplicates and without keys that cannot be

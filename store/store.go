@@ -49,6 +49,11 @@ type Op struct {
 	// locked as absent, instead of waiting for them.
 	SkipLocked bool
 
+	// Lists are range queries that a driver may run once it has locked the rows of Reads, in the
+	// same round trip. Each must read a single snapshot, and locks nothing. Decide gets their rows
+	// from [Tx.Listed]. Lists needs at least one key in Reads, and cannot be combined with SkipLocked.
+	Lists []List
+
 	// LockOnWrite lets a driver, inside [Transactor.Transact], first run Decide on the rows of
 	// [TxOptions.Reads] without locking them. If Decide then writes, it runs again with locks.
 	LockOnWrite bool

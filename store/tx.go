@@ -19,6 +19,7 @@ type Tx struct {
 	invalid  error    // error for the first invalid write in the current call of Op.Decide
 	missed   readMiss // the row whose read stopped the current call of Op.Decide, in case it recovers
 	newest   int64    // highest row version or timestamp seen; Stamp returns a higher one
+	listed   [][]Row  // the results of Op.Lists
 
 	reusesRows bool // rows come from buffers.rows, so none may outlive the transaction
 
@@ -94,6 +95,10 @@ func (tx *Tx) Stamp() int64 {
 	tx.newest = tx.instance.after(tx.newest)
 	return tx.newest
 }
+
+// Listed returns the rows of each query in [Op.Lists], or nil if the driver has not run them. They do not
+// reflect the transaction's own writes.
+func (tx *Tx) Listed() [][]Row { return tx.listed }
 
 func (tx *Tx) get(k Key) Row { return tx.cell(k).current }
 

@@ -66,7 +66,10 @@ func (d *Store) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	return d.list(l), nil
+}
 
+func (d *Store) list(l store.List) []store.Row {
 	x := d.table(l.Table).index(l.Index)
 	order := x.order
 	var out []store.Row
@@ -76,7 +79,7 @@ func (d *Store) List(ctx context.Context, l store.List) ([]store.Row, error) {
 		}
 		out = append(out, row)
 	}
-	return out, nil
+	return out
 }
 
 // before reports whether row sorts before the start of the range that l requests. order lists the
@@ -114,6 +117,17 @@ func (s session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) 
 		out[i] = s.d.row(&keys[i])
 	}
 	return out, nil
+}
+
+// ReadAndList implements store.Op.Lists.
+func (s session) ReadAndList(ctx context.Context, keys []store.Key, lists []store.List) ([]store.Row, [][]store.Row, error) {
+	listed := make([][]store.Row, len(lists))
+	for i, l := range lists {
+		listed[i] = s.d.list(l)
+	}
+
+	rows, err := s.Read(ctx, keys)
+	return rows, listed, err
 }
 
 // Write implements store.Session. It computes all the new rows before it stores any, so that a

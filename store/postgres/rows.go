@@ -284,15 +284,20 @@ func byTable(keys []store.Key) iter.Seq2[*store.Schema, []store.Row] {
 
 // list adds the range query l to b, sends the batch, and returns that query's rows.
 func (d *database) list(ctx context.Context, to querier, b *pgx.Batch, l store.List) (rows []store.Row, err error) {
+	d.queueList(b, l, &rows)
+	err = d.send(ctx, to, b)
+	return rows, err
+}
+
+// queueList adds the range query l to b. Sending the batch sets *rows.
+func (d *database) queueList(b *pgx.Batch, l store.List, rows *[]store.Row) {
 	statement, values := d.ListQuery(l, sqltable.Names(l.Table.Columns))
-	b.Queue(statement, sqltable.Args(values)...).Query(func(got pgx.Rows) error {
-		rows, err = sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
+	b.Queue(statement, sqltable.Args(values)...).Query(func(got pgx.Rows) (err error) {
+		*rows, err = sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
 			return decodeRows(t, got, l.Buffer)
 		})
 		return err
 	})
-	err = d.send(ctx, to, b)
-	return rows, err
 }
 
 // preferBitmapScan is a query that enables bitmap scans and disables index scans until the end of

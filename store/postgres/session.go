@@ -176,6 +176,21 @@ func (s *session) ReadUnlocked(ctx context.Context, keys []store.Key) ([]store.R
 	return rows, s.err
 }
 
+// ReadAndList implements store.Op.Lists. Under READ COMMITTED each query takes a new snapshot, which
+// includes the commit of the previous holder of the locks.
+func (s *session) ReadAndList(ctx context.Context, keys []store.Key, lists []store.List) ([]store.Row, [][]store.Row, error) {
+	b := s.next
+	s.next = &pgx.Batch{}
+
+	rows := s.db.queueSelect(b, keys, lockIf(true), s.newRow)
+	listed := make([][]store.Row, len(lists))
+	for i, l := range lists {
+		s.db.queueList(b, l, &listed[i])
+	}
+	s.err = s.db.send(ctx, s.conn, b)
+	return rows, listed, s.err
+}
+
 // Write implements store.Session: it sends the writes and COMMIT in one round trip.
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	defer s.Abort(ctx) // Releases the connection, and rolls back only if the commit failed.
