@@ -49,6 +49,20 @@ func (t *Topic) addConsumer(task string, s *subscription) {
 	})
 }
 
+// receivers implements outbox.Queue.Receivers. A subscription is ready once it has taken its kept events,
+// which come before any others.
+func (t *Topic) receivers() []outbox.Receiver {
+	all := t.subscriptions()
+
+	var ready []outbox.Receiver
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if s := all[name]; s.kept.taken.Load() {
+			ready = append(ready, outbox.Receiver{Name: name, Types: s.Types, Gate: s.gate})
+		}
+	}
+	return ready
+}
+
 // addQueueTasks adds the tasks that the topic's subscriptions share.
 func (t *Topic) addQueueTasks() {
 	c := t.client

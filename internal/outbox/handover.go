@@ -320,8 +320,6 @@ func restoreOriginal(d *queue.Delivery, row *Row) {
 
 // HasGroup reports whether the named subscription has a queued message of a broker's ordering group.
 func (q *Queue) HasGroup(ctx context.Context, name, group string) (bool, error) {
-	group = core.StorableGroup(group)
-	prefix := []store.Value{store.S(name), store.N(slotOf(group)), store.S(group)}
-	rows, err := queued.Rows(ctx, q.DB, store.List{Prefix: prefix, Limit: 1, MaxBlob: 1})
+	rows, err := queued.Rows(ctx, q.DB, firstQueued(name, core.StorableGroup(group)))
 	return len(rows) > 0, err
 }

@@ -151,7 +151,7 @@ func (k *keeping) keep(d queue.Delivery, recipients []string) {
 
 // updateAndKeep is like [Queue.updateTopic] for a change that may keep some of the deliveries.
 func (q *Queue) updateAndKeep(
-	ctx context.Context, op string, deliveries []queue.Delivery, change func(*store.Tx, Subscriptions, *keeping) error,
+	ctx context.Context, op store.Op, deliveries []queue.Delivery, change func(*store.Tx, Subscriptions, *keeping) error,
 ) error {
 	withoutKeeping := func(tx *store.Tx, seen Subscriptions) error { return change(tx, seen, &keeping{}) }
 
@@ -161,8 +161,11 @@ func (q *Queue) updateAndKeep(
 		return q.updateTopic(ctx, op, withoutKeeping)
 	}
 
+	withCatalog := op
+	withCatalog.Reads = append(slices.Clip(op.Reads), q.keptKey(0))
+
 	var latest atomic.Pointer[keeping] // of the last run of the update
-	err := q.updateTopic(ctx, op, func(tx *store.Tx, seen Subscriptions) error {
+	err := q.updateTopic(ctx, withCatalog, func(tx *store.Tx, seen Subscriptions) error {
 		c, err := q.getCatalog(tx)
 		if err != nil {
 			return err
@@ -177,7 +180,7 @@ func (q *Queue) updateAndKeep(
 		}
 		latest.Store(k)
 		return q.putKept(tx, k, seen.Names())
-	}, q.keptKey(0))
+	})
 
 	// The event must not block its group because the database cannot hold a copy of it.
 	if retrytype.CodeOf(err) == retrytype.CodeTooLarge && len(deliveries) == 1 {
@@ -244,7 +247,7 @@ func (q *Queue) Skip(ctx context.Context, name string, own Types, all, skipped [
 		return nil
 	}
 
-	now := q.Clock.Now()
+	now, op := q.Clock.Now(), store.Op{Name: "queue.keep"}
 	skipped = slices.DeleteFunc(slices.Clone(skipped), func(d queue.Delivery) bool {
 		return !q.types.need(d.Type, true, now)
 	})
@@ -252,7 +255,7 @@ func (q *Queue) Skip(ctx context.Context, name string, own Types, all, skipped [
 		if len(part) == 0 {
 			return nil
 		}
-		return q.updateAndKeep(ctx, "queue.keep", part, func(_ *store.Tx, seen Subscriptions, k *keeping) error {
+		return q.updateAndKeep(ctx, op, part, func(_ *store.Tx, seen Subscriptions, k *keeping) error {
 			k.skippedBy, k.wanted = name, own
 			for _, d := range part {
 				if seen.Added(name, own, d.Type, now) {
@@ -273,7 +276,7 @@ func (q *Queue) Skip(ctx context.Context, name string, own Types, all, skipped [
 		return !own.Has(d.Type) || !q.types.need(d.Type, false, now)
 	})
 	if len(unseen) > 0 {
-		_ = q.updateAndKeep(ctx, "queue.keep", unseen, func(*store.Tx, Subscriptions, *keeping) error { return nil })
+		_ = q.updateAndKeep(ctx, op, unseen, func(*store.Tx, Subscriptions, *keeping) error { return nil })
 	}
 	return nil
 }

@@ -17,55 +17,84 @@ var errNoSubscription = retrytype.Reject(retrytype.CodeUnavailable,
 var errUnregistered = retrytype.Reject(retrytype.CodeUnavailable,
 	"the database lacks a subscription of this process, as after a restore; events wait until it is registered again", nil)
 
+const opMove = "queue.send"
+
 // move takes events out of the outbox, and inserts one row for each subscription that wants their
 // type. It does both in one transaction, since a failover could lose the first of two. It fails with
 // CodeUnavailable if the service has no subscription, or one of this process is not registered.
 func (q *Queue) move(ctx context.Context, rows []Row) error {
-	now := q.Clock.Now()
+	now, op := q.Clock.Now(), store.Op{Name: opMove}
 	return store.InParts(rows, func(part []Row) error {
-		deliveries := make([]queue.Delivery, len(part))
-		for i := range part {
-			deliveries[i] = queue.Delivery{Message: part[i].Message(), SentAt: now}
-		}
-
 		var wake worker.Signals
 		defer wake.Each(q.wake)
 
-		return q.updateAndKeep(ctx, "queue.send", deliveries, func(tx *store.Tx, seen Subscriptions, k *keeping) error {
-			if err := core.CheckLineage(ctx); err != nil {
+		deliveries := deliveriesOf(part, now)
+		return q.updateAndKeep(ctx, op, deliveries, func(tx *store.Tx, seen Subscriptions, k *keeping) error {
+			if err := q.checkMove(ctx, seen); err != nil {
 				return err
 			}
-			if q.Verify != nil && !q.Verify(seen) {
-				return errUnregistered
-			}
-			if len(seen) == 0 {
-				return errNoSubscription
-			}
-
-			names := seen.Names()
-			for i, d := range deliveries {
-				events.Drop(tx, part[i].key()...)
-
-				var recipients []string
-				for _, name := range names {
-					if wanted(seen[name], d.Type, part[i].publishedAt()) {
-						row := q.queuedRow(tx, name, d)
-						queued.Insert(tx, row)
-						q.reader(name).shortlist.Announce(row.Group, row.ID)
-						wake.Add(q.Signal(name))
-						recipients = append(recipients, name)
-					}
-				}
-
-				// Even if every subscription takes all types, the one that the type is meant for may be missing.
-				unwanted := len(recipients) < len(names) || !seen.lists(d.Type)
-				if unwanted {
-					k.keep(d, recipients)
-				}
+			for _, row := range q.takeOut(tx, part, deliveries, seen, k) {
+				q.enqueue(tx, row, &wake)
 			}
 			return nil
 		})
 	})
+}
+
+func deliveriesOf(rows []Row, now time.Time) []queue.Delivery {
+	deliveries := make([]queue.Delivery, len(rows))
+	for i := range rows {
+		deliveries[i] = queue.Delivery{Message: rows[i].Message(), SentAt: now}
+	}
+	return deliveries
+}
+
+// checkMove returns an error if events must stay in the outbox for now.
+func (q *Queue) checkMove(ctx context.Context, seen Subscriptions) error {
+	if err := core.CheckLineage(ctx); err != nil {
+		return err
+	}
+	if q.Verify != nil && !q.Verify(seen) {
+		return errUnregistered
+	}
+	if len(seen) == 0 {
+		return errNoSubscription
+	}
+	return nil
+}
+
+// takeOut deletes rows from the outbox, and keeps those that a later subscriber may want. It returns the
+// messages that the caller must insert. deliveries[i] is the event of rows[i].
+func (q *Queue) takeOut(tx *store.Tx, rows []Row, deliveries []queue.Delivery, seen Subscriptions, k *keeping) []*Row {
+	names := seen.Names()
+	messages := make([]*Row, 0, len(rows))
+	for i, d := range deliveries {
+		events.Drop(tx, rows[i].key()...)
+
+		var recipients []string
+		for _, name := range names {
+			if wanted(seen[name], d.Type, rows[i].publishedAt()) {
+				messages = append(messages, q.queuedRow(tx, name, d))
+				recipients = append(recipients, name)
+			}
+		}
+
+		// Even if every subscription takes all types, the one that the type is meant for may be missing.
+		unwanted := len(recipients) < len(names) || !seen.lists(d.Type)
+		if unwanted {
+			k.keep(d, recipients)
+		}
+	}
+	return messages
+}
+
+// enqueue inserts a message, and adds the signal of its subscription to wake.
+func (q *Queue) enqueue(tx *store.Tx, row *Row, wake *worker.Signals) {
+	queued.Insert(tx, row)
+
+	r := q.reader(row.Owner)
+	r.shortlist.Announce(row.Group, row.ID)
+	wake.Add(&r.wake)
 }
 
 // queuedRow returns the row that delivers one of the service's own events to the named subscription.

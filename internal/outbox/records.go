@@ -94,6 +94,9 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 		if len(candidates) == 0 {
 			return nil, err
 		}
+		if c.shortcut != nil && !end.More && c.shortcut(ctx, candidates) {
+			return nil, nil
+		}
 
 		mine, err := r.lease(ctx, c, slotsIn(candidates))
 		if err != nil {

@@ -22,6 +22,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -83,6 +84,8 @@ type Relay struct {
 	config  Config
 	token   string
 
+	lacksLists atomic.Bool // the driver ignores store.Op.Lists
+
 	mu     sync.Mutex
 	claims int // counts attempts to lease a batch of events, to give each a unique lease token
 	size   int // maximum number of events in the next batch
@@ -137,9 +140,14 @@ func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 		shortlist: r.config.Shortlist,
 		clock:     r.config.Clock,
 	}
+	moved := 0
+	claim.shortcut = func(ctx context.Context, found []Row) (done bool) {
+		moved, done = r.moveDirectly(ctx, found)
+		return done
+	}
 	batch, err := r.claim(ctx, &claim)
 	if err != nil || len(batch) == 0 {
-		return 0, err
+		return moved, err
 	}
 
 	f := FinishParams{Relay: claim.Relay, Batch: batch, deletedBySend: r.local != nil}

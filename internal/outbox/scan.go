@@ -127,8 +127,7 @@ func (s *scan) from(ctx context.Context, start Cursor) ([]Row, Cursor, error) {
 
 	if s.narrow {
 		for _, group := range s.groups {
-			prefix := []store.Value{store.S(s.owner), store.N(slotOf(group)), store.S(group)}
-			if err := s.collect(ctx, prefix, nil, never); err != nil {
+			if err := s.collect(ctx, prefixOf(s.owner, group), nil, never); err != nil {
 				return nil, start, err
 			}
 		}

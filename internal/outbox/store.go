@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"context"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -47,6 +48,10 @@ type ClaimParams struct {
 
 	shortlist *worker.Shortlist[string] // optional
 	clock     clock.Clock               // times the scans for shortlist
+
+	// shortcut, if set, is shown the result of a scan that has found every due event. If it returns true,
+	// it has dealt with them, and Claim leases nothing.
+	shortcut func(context.Context, []Row) bool
 }
 
 // FinishParams tell [Records.Finish] the outcome of sending a batch of events. An event that is in

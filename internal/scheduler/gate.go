@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"github.com/retryproof/retryproof/store"
 )
 
 // Gate tells a loop that does not run on a [Queue] whether an operator has paused it.
@@ -35,4 +37,18 @@ func (g *Gate) Closed(ctx context.Context, hasWork bool) bool {
 		g.readAt.Store(now.UnixMicro())
 	}
 	return g.closed.Load()
+}
+
+// Key returns the key of the row that [Gate.ClosedIn] reads.
+func (g *Gate) Key() store.Key { return g.Scheduler.settingsKey(queueID{g.Kind, g.Name}) }
+
+// ClosedIn reads the setting in tx, an update that began at now, and reports whether the loop is paused.
+// That spares [Gate.Closed] its next read.
+func (g *Gate) ClosedIn(tx *store.Tx, now time.Time) bool {
+	row := queues.Get(tx, g.Key().Values()...)
+	paused := row != nil && row.paused
+
+	g.closed.Store(paused)
+	g.readAt.Store(now.UnixMicro())
+	return paused
 }

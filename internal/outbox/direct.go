@@ -1,0 +1,216 @@
+package outbox
+
+// A relay usually leases slots, reads their events again, sends them, and releases the slots. The database's
+// queue needs no call between those steps, so one transaction can take them all. That saves a few events
+// most of their delay. Larger batches and all failures take the usual path, whose cost they share.
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// maxDirect limits the events of a direct move, which needs a query for each of their ordering groups.
+const maxDirect = 8
+
+// These errors end a direct move without a write.
+var (
+	errNoLists       = errors.New("the driver ignores store.Op.Lists")
+	errNeedsLease    = errors.New("an ordering group has changed since the scan")
+	errNothingToMove = errors.New("the relay is paused, or other relays have the events")
+)
+
+// moveDirectly moves the events that a scan has found to the database's queue, and returns how many it has
+// moved. Unless done is true, the caller must lease and send them instead.
+func (r *Relay) moveDirectly(ctx context.Context, found []Row) (moved int, done bool) {
+	if r.local == nil || r.local.onShard || r.lacksLists.Load() {
+		return 0, false
+	}
+	if len(found) > maxDirect || slices.ContainsFunc(found, needsLease) {
+		return 0, false
+	}
+
+	m := r.local.planMove(found, r.config.Gate)
+	result, err := m.commit(ctx)
+	m.wake.Each(r.local.wake)
+
+	switch {
+	case errors.Is(err, errNothingToMove):
+		return 0, true
+	case errors.Is(err, errNoLists):
+		r.lacksLists.Store(true)
+		return 0, false
+	case retrytype.OutcomeOf(err) == retrytype.Unknown:
+		r.local.giveBack(ctx, result.leased)
+		return 0, false
+	case err != nil: // if it happens again, the usual path records and reports it
+		return 0, false
+	}
+
+	for _, row := range result.events {
+		r.noteSent(row)
+	}
+	r.local.offer(ctx, result.leased, m.lineage, m.now)
+	return len(result.events), true
+}
+
+// needsLease reports whether an event has failed before, or has a body that a query omits.
+func needsLease(row Row) bool { return !row.retries.NextAt.IsZero() || row.size > maxListedBlob }
+
+// directMove is one attempt at moving events without leasing their slots.
+type directMove struct {
+	queue   *Queue
+	gate    *scheduler.Gate // of the relay
+	now     time.Time
+	lineage string
+	token   string // for the leases on offered messages
+
+	found   []Row
+	groups  [][]Row // of found
+	waiting []waitingReceiver
+
+	wake worker.Signals // of the subscriptions whose messages are not offered
+}
+
+// moveResult is what a direct move has written.
+type moveResult struct {
+	events []Row  // taken out of the outbox
+	leased []*Row // messages for [Queue.offer]
+}
+
+func (q *Queue) planMove(found []Row, gate *scheduler.Gate) *directMove {
+	return &directMove{
+		queue:   q,
+		gate:    gate,
+		now:     q.Clock.Now(),
+		lineage: core.Lineage(q.DB),
+		token:   entropy.Token(q.Rand),
+		found:   found,
+		groups:  byGroup(found),
+		waiting: q.waitingFor(found),
+	}
+}
+
+// op returns everything that the move reads, so that one round trip fetches it. Its Lists have one query
+// for each of m.groups, followed by one for each of m.waiting.
+func (m *directMove) op() store.Op {
+	q := m.queue
+	op := store.Op{Name: opMove, Wait: store.ShortWait}
+	op.Reads = append(In(q.DB, q.Service).leaseKeys(slotsIn(m.found)), m.gate.Key())
+
+	for _, group := range m.groups {
+		op.Lists = append(op.Lists, store.List{
+			Table:   events.Schema,
+			Prefix:  prefixOf(q.Service, group[0].Group),
+			Limit:   len(group),
+			MaxBlob: maxListedBlob,
+		})
+	}
+	for _, w := range m.waiting {
+		op.Reads = append(op.Reads, w.Gate.Key())
+		op.Lists = append(op.Lists, firstQueued(w.Name, w.group))
+	}
+	return op
+}
+
+// commit runs the move. After an unknown outcome, the result has what may have been written.
+func (m *directMove) commit(ctx context.Context) (moveResult, error) {
+	var latest atomic.Pointer[moveResult] // of the last run of the update
+	latest.Store(&moveResult{})
+
+	decide := func(tx *store.Tx, seen Subscriptions, k *keeping) error {
+		if tx.Listed() == nil {
+			return errNoLists
+		}
+		rows, err := m.confirm(tx)
+		if err != nil {
+			return err
+		}
+		if err := m.queue.checkMove(ctx, seen); err != nil {
+			return err
+		}
+
+		messages := m.queue.takeOut(tx, rows, deliveriesOf(rows, m.now), seen, k)
+		latest.Store(&moveResult{events: rows, leased: m.insert(tx, messages)})
+		return nil
+	}
+	err := m.queue.updateAndKeep(ctx, m.op(), deliveriesOf(m.found, m.now), decide)
+	return *latest.Load(), err
+}
+
+// confirm returns the events that may move, with their bodies. It does for a locked slot what [scan.confirm]
+// does for a leased one.
+func (m *directMove) confirm(tx *store.Tx) ([]Row, error) {
+	if m.gate.ClosedIn(tx, m.now) {
+		return nil, errNothingToMove
+	}
+
+	var rows []Row
+	for i, group := range m.groups {
+		owner, slot := group[0].Owner, group[0].Slot
+		if leases.Get(tx, store.S(owner), store.N(slot)).held(m.now) {
+			continue
+		}
+		leases.Put(tx, &slotRow{service: owner, slot: slot}) // conflicts with a concurrent claim
+
+		for j, stored := range tx.Listed()[i] {
+			row := events.Decode(m.queue.DB.ID(), stored)
+			if !row.same(group[j]) || needsLease(*row) {
+				return nil, errNeedsLease
+			}
+			rows = append(rows, *row)
+		}
+	}
+
+	if len(rows) == 0 {
+		return nil, errNothingToMove
+	}
+	return rows, nil
+}
+
+// insert stores the messages, and returns those that it has leased for a waiting receiver.
+func (m *directMove) insert(tx *store.Tx, messages []*Row) (leased []*Row) {
+	for _, row := range messages {
+		if !m.mayOffer(tx, row, messages) {
+			m.queue.enqueue(tx, row, &m.wake)
+			continue
+		}
+
+		// The receiver needs the row's key, and a database replaces any positive number. Zero sorts before
+		// the group's later messages, and there are no earlier ones.
+		row.Seq = 0
+		row.lease(m.token, m.now)
+		queued.Insert(tx, row)
+
+		// Offer what Receive would read, which shares no body with another subscription's message.
+		leased = append(leased, queued.Get(tx, row.key()...))
+	}
+	return leased
+}
+
+// mayOffer reports whether a waiting receiver may handle row, one of messages, immediately.
+func (m *directMove) mayOffer(tx *store.Tx, row *Row, messages []*Row) bool {
+	i := slices.IndexFunc(m.waiting, func(w waitingReceiver) bool { return w.Name == row.Owner })
+	if i < 0 || m.waiting[i].group != row.Group {
+		return false
+	}
+
+	// A newer release of the subscription may want more of the events than this one.
+	hasOther := slices.ContainsFunc(messages, func(other *Row) bool { return other != row && other.Owner == row.Owner })
+	if hasOther {
+		return false
+	}
+
+	// Every other move waits for the lock on the topic's row, so no earlier message can still appear.
+	earlier := tx.Listed()[len(m.groups)+i]
+	return len(earlier) == 0 && !m.waiting[i].Gate.ClosedIn(tx, m.now)
+}
