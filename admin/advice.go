@@ -30,9 +30,12 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 		r.NextAttemptAt = rec.Due()
 	}
 
-	var failure retryproof.Failure
+	var failure struct {
+		retryproof.Failure
+		engine.FailureCause
+	}
 	if rec.State == engine.Failed && json.Unmarshal(rec.Result, &failure) == nil {
-		r.LastError = clip.Error(&failure)
+		r.LastError = cmp.Or(failure.Cause, clip.Error(&failure.Failure))
 	}
 	r.Reason = reasonFor(rec, stage, failure.Code)
 	if rec.GivenUp() {

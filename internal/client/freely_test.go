@@ -2,6 +2,8 @@ package client_test
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -237,5 +239,61 @@ func TestFreely_RepeatsCommitWithoutAPlaceAfterALostClaim(t *testing.T) {
 		loser.start("holds the place")
 		loser.Background()
 		loser.wantPicture(id, 20*time.Second)
+	})
+}
+
+func TestGaveUp_ShowsTheLastErrorOnlyToOperators(t *testing.T) {
+	t.Parallel()
+	const private = "model-7.internal is out of memory"
+
+	// check expects that the work id has given up, and that the application has received failures.
+	check := func(a *apptest.App, id retrytype.ID, failures ...error) {
+		a.Helper()
+		for _, err := range failures {
+			apptest.Equal(a, "failure", failureCodeOf(err), "gave-up")
+			encoded, _ := json.Marshal(err)
+			apptest.Equal(a, "the failure has the error", strings.Contains(err.Error()+string(encoded), private), false)
+		}
+
+		request, err := admin.New(a.Client).Request(a.Context(), id)
+		a.Must(err)
+		apptest.Equal(a, "the console has the error", strings.Contains(request.LastError, private), true)
+	}
+
+	for _, failing := range []string{"Call", "Abort"} {
+		inVirtualTime(t, func(a *apptest.App) {
+			aborts := make(chan error, 2)
+			r := newRenderer(a, failToRender, func(op *renderOperation) {
+				op.Repeat = retryproof.Freely(1)
+				if failing == "Call" {
+					op.Call = func(context.Context, string, string) (string, error) { return "", errors.New(private) }
+				}
+				op.Abort = func(_ context.Context, _ store.DB, _ string, failure *retryproof.Failure) error {
+					aborts <- failure
+					if failing == "Abort" && len(aborts) == 1 {
+						return errors.New(private)
+					}
+					return nil
+				}
+			})
+			r.Background()
+			id := r.start("k")
+
+			_, waitErr := r.wait(id, time.Hour)
+			record, err := r.op.Get(a.Context(), id)
+			a.Must(err)
+			check(a, id, waitErr, record.Failure)
+			for len(aborts) > 0 {
+				check(a, id, <-aborts)
+			}
+		})
+	}
+
+	inVirtualTime(t, func(a *apptest.App) {
+		work := func(context.Context, string) error { return errors.New(private) }
+		job := defineReport(a, work, retryproof.JobConfig{MaxAttempts: 1})
+		a.Background()
+		id := startReport(a, job, "x")
+		check(a, id, job.Wait(a.Context(), id))
 	})
 }

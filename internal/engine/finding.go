@@ -54,6 +54,12 @@ type Finding struct {
 	Save func() []byte
 }
 
+// FailureCause is the part of a failed record's Result that only operators see. It is stored beside the
+// fields of retryproof.Failure, because a finished record keeps no error in its timeline.
+type FailureCause struct {
+	Cause string `json:"cause,omitempty"`
+}
+
 func (f Finding) decisive() bool { return f.State.Final() && f.Mismatch == "" }
 
 // hasOneRecordAtProvider reports whether the provider has deduplicated all calls of rec, so that the
