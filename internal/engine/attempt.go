@@ -151,7 +151,9 @@ type result struct {
 	gated     bool   // the reason is that the database may have lost commits
 	gaveUp    bool   // it ends a job or a free operation without evidence
 
-	lastError string // of the earlier attempts, if this one ends the record without a reply
+	// These are set if the attempt fails the record without a reply.
+	lastError string // of the earlier attempts
+	stopped   bool   // the reason is [Records.GiveUp]
 
 	search             search // its lookup, if no call has followed that
 	unconfirmedFailure []byte // as in [Record]
@@ -196,6 +198,7 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, rec *Record, call Call
 	rec.LeavePlace()
 	if r.State == Failed && r.Source == "" {
 		r.lastError = rec.LastError()
+		r.stopped = rec.GivenUp()
 	}
 
 	out, err := e.storeOrKeep(ctx, a, r)

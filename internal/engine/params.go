@@ -20,6 +20,7 @@ func (e *Engine) finishParams(a *attempt, r *result, onlyIf func(*Record) bool) 
 	params.Complete = e.completion(a)
 	params.Unsent = !r.sent
 	params.cause = cmp.Or(r.lastError, r.Summary)
+	params.stopped = r.stopped
 	if a.request == nil && r.Commit != nil {
 		params.awaitConnection = func() func() { return e.awaitConnection(a) }
 	}

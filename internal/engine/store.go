@@ -195,6 +195,9 @@ type TransitionParams struct {
 	cause  string // of a failure, for the log
 	source string // as in [Finding]
 
+	// stopped reports that the failure is the end that [Records.GiveUp] has asked for.
+	stopped bool
+
 	// noWait makes the transaction for Commit fail with errRecordLocked rather than wait for the record.
 	noWait bool
 

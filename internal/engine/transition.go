@@ -62,19 +62,27 @@ func (e *Engine) transition(ctx context.Context, s TransitionParams) (Transition
 	if !out.unrecordedCall.IsZero() {
 		e.proveLoss(ctx, s.ID, out.unrecordedCall)
 	}
-	failedByItself := out.Moved && s.To == Failed && !s.Manual
-	if failedByItself && out.Record.API == APIStart {
-		canceled := out.Record.CancelRequested && !out.Record.NeedsReview // the application asked for this end
-		if !canceled {
-			e.limited(&e.logs.ends).Warn("a job or started operation has failed",
-				"id", s.ID, "needs_review", out.Record.NeedsReview, "error", clip.Text(s.cause, clip.Reason))
-		}
+	if out.Moved && s.isUnwantedFailure(out.Record) {
+		e.limited(&e.logs.ends).Warn("a job or started operation has failed",
+			"id", s.ID, "needs_review", out.Record.NeedsReview, "error", clip.Text(s.cause, clip.Reason))
 	}
 	mayBeNew := out.Noted || unconfirmed // an unacknowledged try may have added the note
 	if out.Note != nil && mayBeNew {
 		e.announce(out.Record, out.Note)
 	}
 	return out, nil
+}
+
+// isUnwantedFailure reports whether s has failed the started work rec, although neither the application nor
+// an operator has asked for that.
+func (s *TransitionParams) isUnwantedFailure(rec *Record) bool {
+	switch {
+	case s.To != Failed, rec.API != APIStart, s.Manual:
+		return false
+	case s.stopped, rec.CancelRequested:
+		return rec.NeedsReview // as for an undo that is still owed
+	}
+	return true
 }
 
 // announce logs an audit trail entry of operation rec that needs an operator's attention: a conflict
