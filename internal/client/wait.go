@@ -4,6 +4,7 @@ package client
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -70,10 +71,23 @@ func (r *Runner) await(
 	ctx context.Context, id retrytype.ID, read func(context.Context) (*engine.Record, error),
 ) (*engine.Record, error) {
 	c := r.client
+
+	// The error of a wait that ends early names what the record is waiting for. So the poller also wakes the
+	// waiter when that changes.
+	var awaitsOperator atomic.Bool
+	hasChanged := func(rec *engine.Record) bool {
+		return rec.AwaitsOperator(c.config.Clock.Now()) != awaitsOperator.Load()
+	}
+
 	inProgress := func(cause error) error {
+		hint := hintNeedsRun
+		if awaitsOperator.Load() {
+			hint = hintNeedsOperator
+		}
+
 		// The ID leads from another engine's failed step to the log and the console, which have the reason.
 		message := "operation " + string(id) + " has not ended yet"
-		return notEnded(retrytype.CodeInProgress, message, c.withoutFailure(cause))
+		return notEnded(retrytype.CodeInProgress, message, hint, c.withoutFailure(cause))
 	}
 
 	waited := 0 // in ticks of the poller
@@ -83,7 +97,7 @@ func (r *Runner) await(
 		}
 
 		// Register before the read, so that an end right after it is not missed.
-		w := c.waiters.add(ctx, id, nil)
+		w := c.waiters.add(ctx, id, hasChanged)
 		defer c.waiters.remove(w)
 
 		rec, err := read(ctx)
@@ -93,6 +107,7 @@ func (r *Runner) await(
 		if rec != nil && rec.State.Final() {
 			return rec, nil
 		}
+		awaitsOperator.Store(rec != nil && rec.AwaitsOperator(c.config.Clock.Now()))
 
 		if c.control.NoWaiting {
 			return nil, inProgress(nil)
@@ -123,17 +138,23 @@ func (r *Runner) waitError(ctx context.Context, err error) error {
 	code := retrytype.CodeOf(err)
 	interrupted := ctx.Err() != nil && (code == retrytype.CodeUnavailable || code == "")
 	if interrupted {
-		return notEnded(retrytype.CodeUnavailable, "the request was canceled", r.client.withoutFailure(err))
+		return notEnded(retrytype.CodeUnavailable, "the request was canceled", hintWaitAgain, r.client.withoutFailure(err))
 	}
 	return r.client.asInner(err)
 }
 
+const (
+	hintWaitAgain     = "call again with the same key or ID"
+	hintNeedsRun      = hintWaitAgain + "; Client.Run must be running"
+	hintNeedsOperator = hintWaitAgain + "; its outcome is unknown, and an operator must resolve it in the admin console"
+)
+
 // notEnded returns the error of a call that returns while its operation may still succeed.
-func notEnded(code retrytype.Code, message string, cause error) error {
+func notEnded(code retrytype.Code, message, hint string, cause error) error {
 	return &retrytype.Error{
 		Code:       code,
 		Message:    message,
-		Hint:       "call again with the same key or ID; Client.Run must be running",
+		Hint:       hint,
 		RetryAfter: time.Second,
 		Err:        cause,
 	}

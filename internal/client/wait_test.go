@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -142,5 +143,30 @@ func TestJobWait_CancelEndsItImmediately(t *testing.T) {
 
 		a.WantError(job.Wait(a.Context(), id), retrytype.NotDone, retrytype.CodeVoid)
 		apptest.Equal(a, "wait", time.Since(began), cancelAfter)
+	})
+}
+
+func TestEnsure_HintNamesWhatTheWorkWaitsFor(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(a *apptest.App) {
+		r := newRenderer(a, failToRender, func(op *renderOperation) { op.Repeat = retryproof.Never() })
+		hintAfter := func(key string) string {
+			ctx, cancel := context.WithTimeout(a.Context(), 10*time.Second)
+			defer cancel()
+
+			_, err := r.op.Ensure(ctx, scopeOf(key), "cat")
+			apptest.Equal(a, "code", retrytype.CodeOf(err), retrytype.CodeInProgress)
+			inProgress, _ := errors.AsType[*retrytype.Error](err)
+			return inProgress.Hint
+		}
+		apptest.Equal(a, "names Run without a worker", strings.Contains(hintAfter("first"), "Client.Run"), true)
+
+		// The outcome becomes unknown during the first of these waits, and before the second.
+		r.Background()
+		for range 2 {
+			hint := hintAfter("second")
+			apptest.Equal(a, "names Run", strings.Contains(hint, "Client.Run"), false)
+			apptest.Equal(a, "names an operator", strings.Contains(hint, "operator"), true)
+		}
 	})
 }

@@ -15,6 +15,15 @@ import (
 // Idle reports whether the record gets no more attempts until there is evidence or an operator acts.
 func (rec *Record) Idle() bool { return !rec.NextAt.Before(scheduler.Never) }
 
+// AwaitsOperator reports whether rec stays unknown until an operator acts, or the provider shows its outcome.
+func (rec *Record) AwaitsOperator(now time.Time) bool {
+	calling := rec.counts(rec.Owner) && rec.Leased(now, 0)
+	if rec.State != Unknown || calling || rec.Waiting(now) {
+		return false
+	}
+	return rec.StoredPlan(now).Goal == StepAwaitOperator
+}
+
 // NextAttemptAt returns when the next attempt is due, or the zero time if there will be none.
 func (rec *Record) NextAttemptAt() time.Time {
 	if rec.Idle() || rec.State.Final() {
