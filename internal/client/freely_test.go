@@ -297,3 +297,17 @@ func TestGaveUp_ShowsTheLastErrorOnlyToOperators(t *testing.T) {
 		check(a, id, job.Wait(a.Context(), id))
 	})
 }
+
+func TestFreely_GivesUpWithoutWaitingForItsRate(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(a *apptest.App) {
+		r := newRenderer(a, failToRender, func(op *renderOperation) {
+			op.Repeat = retryproof.Freely(1)
+			op.Recovery.Rate = 1.0 / 60
+		})
+		r.Background()
+
+		apptest.Equal(a, "failure", failureCodeOf(apptest.ErrOf(r.wait(r.start("k"), 3*time.Second))), "gave-up")
+		r.wantEnds(0, 1)
+	})
+}

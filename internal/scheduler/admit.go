@@ -18,6 +18,9 @@ type grant struct {
 	nextAt time.Time // when Queue.Rate allows the next call
 }
 
+// limitsCalls reports whether the queue has a rate or a limit.
+func (q *Queue[T]) limitsCalls() bool { return q.Rate > 0 || q.share != nil }
+
 // admit returns the chosen candidates that Queue.Rate and Queue.Limit allow now, and counts them against both.
 // If the rate holds some back, it sets q.rateAt to the time at which it allows the next. With a limit, each
 // candidate in the result that is not local has a place, which the caller must pass on or give back.
@@ -25,7 +28,7 @@ type grant struct {
 // The limits are in the queues' settings. Those are not on the rows' shard, so this is not part of the
 // claim's transaction.
 func (q *Queue[T]) admit(ctx context.Context, chosen []candidate) ([]candidate, error) {
-	if q.Rate == 0 && q.share == nil {
+	if !q.limitsCalls() {
 		return chosen, nil
 	}
 
@@ -46,7 +49,7 @@ func (q *Queue[T]) admit(ctx context.Context, chosen []candidate) ([]candidate, 
 		return nil, err
 	}
 
-	// q.rateAt delays the whole next turn. Leave it unset while there is work that makes no call,
+	// q.rateAt can delay the whole next turn. Leave it unset while there is work that makes no call,
 	// because the rate must not delay that.
 	if granted.calls < granted.places && len(allowed) == 0 {
 		q.rateAt = granted.nextAt

@@ -16,6 +16,9 @@ const turnPause = 20 * time.Millisecond
 // claimPause is how long after a claim the next may wait for more free workers.
 const claimPause = 5 * time.Millisecond
 
+// maxRateSleep is the longest that a turn sleeps for Queue.Rate.
+const maxRateSleep = time.Second
+
 // RunOnce takes one turn: it starts as many attempts as the policy allows, and returns their number.
 func (q *Queue[T]) RunOnce(ctx context.Context) (_ int, err error) {
 	if !q.inTurn.CompareAndSwap(false, true) {
@@ -70,8 +73,8 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (_ int, err error) {
 }
 
 // awaitTurn reports whether the queue may look for due work and start it now. It may not while the
-// database awaits its check for lost commits, while Queue.Rate demands a long wait, or right after
-// it has found itself paused, its limit full or every worker busy. It then arranges for the queue to be woken later.
+// database awaits its check for lost commits, or right after it has found itself paused, its rate used up,
+// its limit full or every worker busy. It then arranges for the queue to be woken later.
 func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 	// After lost commits, the queue waits until the application has checked the database.
 	if q.Guarded && q.Restore.Checked(ctx) != nil {
@@ -85,14 +88,7 @@ func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 		return false
 	}
 
-	// If Queue.Rate allows the next call within a second, sleep here instead of returning. Some callers
-	// stop as soon as RunOnce starts nothing, and they would leave a backlog behind.
-	wait := q.rateAt.Sub(q.Clock.Now())
-	if wait > time.Second {
-		q.wake.Expect(wait)
-		return false
-	}
-	if wait > 0 && q.Clock.Sleep(ctx, wait) != nil {
+	if !q.awaitRate(ctx) {
 		return false
 	}
 
@@ -127,6 +123,30 @@ func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 	if q.bookmarks.queue == 0 {
 		q.freed = false
 	}
+	return true
+}
+
+// awaitRate is the part of [Queue.awaitTurn] for Queue.Rate.
+func (q *Queue[T]) awaitRate(ctx context.Context) bool {
+	now := q.Clock.Now()
+	wait := q.rateAt.Sub(now)
+	if wait <= 0 {
+		return true
+	}
+
+	// If the next call is allowed soon, sleep here instead of returning. Some callers stop as
+	// soon as RunOnce starts nothing, and they would leave a backlog behind.
+	if wait <= maxRateSleep {
+		return q.Clock.Sleep(ctx, wait) == nil
+	}
+
+	// Work that makes no call must not wait that long. Look for it, but not for every new row.
+	if now.Sub(q.lookedAt).Abs() < time.Second {
+		q.wake.Expect(time.Second)
+		return false
+	}
+	q.lookedAt = now
+	q.wake.Expect(wait)
 	return true
 }
 
@@ -183,12 +203,13 @@ func (q *Queue[T]) choose(due []candidate) (chosen []candidate, wait time.Durati
 		allowed = slices.DeleteFunc(slices.Clone(due), func(c candidate) bool { return c.staked })
 	}
 
-	// While the limit is full, work that needs a place would be chosen again and again, and keep out the rest.
-	if q.share != nil {
-		local := slices.DeleteFunc(slices.Clone(allowed), q.needsPlace)
+	// While the limit is full or the rate used up, calls would be chosen again and again, and keep out the rest.
+	onlyLocal := q.rateAt.Sub(now) > maxRateSleep
+	if q.share != nil || onlyLocal {
+		local := slices.DeleteFunc(slices.Clone(allowed), func(c candidate) bool { return !c.local })
 		chosen, wait = choose(q.load, local, process.bytes, now)
 	}
-	if len(chosen) == 0 {
+	if len(chosen) == 0 && !onlyLocal {
 		chosen, wait = choose(q.load, allowed, process.bytes, now)
 	}
 	if len(allowed) < len(due) {
