@@ -38,8 +38,16 @@ func claim(ch *amqp.Channel, name string) error {
 	if err == nil {
 		_, err = ch.Consume(name, "", false, false, false, false, nil)
 	}
-	if cause, ok := errors.AsType[*amqp.Error](err); ok && (cause.Code == amqp.ResourceLocked || cause.Code == amqp.NotFound) {
-		return errTaken // NotFound: the previous owner's lock is being deleted, or its node is down
+
+	cause, ok := errors.AsType[*amqp.Error](err)
+	if !ok {
+		return err
+	}
+	switch cause.Code {
+	case amqp.ResourceLocked:
+		return errTaken
+	case amqp.NotFound: // the previous owner's lock is being deleted, or its node is down
+		return errTaken
 	}
 	return err
 }

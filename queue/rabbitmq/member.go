@@ -169,12 +169,16 @@ func (m *member) adjust(ctx context.Context, counts []int) error {
 	}
 
 	for i, count := range counts[:partitions] {
-		vacant := m.noteVacancy(i, count == 0 && m.consumers[i] == nil)
+		isVacant := count == 0 && m.consumers[i] == nil
+		vacant := m.noteVacancy(i, isVacant)
+		if !isVacant {
+			continue
+		}
 
 		// Only one partition per round goes beyond the share, so that other processes get some too.
 		withinShare := len(m.consumers) < share
 		abandoned := vacant >= staleAfter && len(m.consumers) == share
-		if m.vacantSince[i].IsZero() || !withinShare && !abandoned {
+		if !withinShare && !abandoned {
 			continue
 		}
 
