@@ -27,6 +27,10 @@ import (
 // only that process waits, and only until it sees another replica's heartbeat, a write every two
 // seconds.
 //
+// Between failovers that the driver can detect, a process rereads the heartbeat for a request at most every
+// 250 ms, or every two seconds inside your transaction. If a snapshot replaces the database faster than
+// that, the retry of a lost request can pass before the check.
+//
 // The background task "check" calls check. If that task has not run recently, as in an AWS Lambda
 // function, the request or message that needs the check calls it instead, within its own timeout. If
 // check can take longer, and you run tasks with extend.Tasks, run the task "check" before the others.
