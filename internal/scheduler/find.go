@@ -293,6 +293,10 @@ func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]stor
 
 // collect adds the rows that this process could claim to a sample.
 func (q *Queue[T]) collect(found *sample, rows []store.Row, now time.Time) {
+	if len(rows) == 0 {
+		return
+	}
+
 	if found.earlier == nil && len(found.keys) > 0 {
 		found.earlier = make(map[store.Key]bool, len(found.keys))
 	}
@@ -371,6 +375,8 @@ func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	l := q.load.copyFor([]candidate{c})
+	defer l.recycle()
+
 	if c.retry {
 		// First calls that were rejected may be waiting for the circuit breaker. Read past them, or
 		// they would hide the lookups behind them, which need not wait.

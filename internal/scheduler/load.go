@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
@@ -22,6 +23,11 @@ type load struct {
 	tenants      map[string]usage // only those with running attempts
 
 	sweptAt time.Time
+
+	// Memory that the copies of a load reuse; see [load.copyFor].
+	spare          []*health
+	ranks          []rank
+	fresh, retries []*candidate
 }
 
 // usage is what one tenant's attempts hold, at all destinations.
@@ -69,18 +75,35 @@ func (l limits) newWindow() window {
 // track returns the state of a flow and of its destination, and creates what is missing.
 func (l *load) track(of flow) (f, d *health) {
 	if l.flows[of] == nil {
-		l.flows[of] = &health{window: l.newWindow()}
+		l.flows[of] = l.newHealth()
 	}
 	if l.destinations[of.destination] == nil {
-		l.destinations[of.destination] = &health{window: l.newWindow()}
+		l.destinations[of.destination] = l.newHealth()
 	}
 	return l.flows[of], l.destinations[of.destination]
 }
 
+func (l *load) newHealth() *health {
+	last := len(l.spare) - 1
+	if last < 0 {
+		return &health{window: l.newWindow()}
+	}
+
+	h := l.spare[last]
+	l.spare = l.spare[:last]
+	*h = health{window: l.newWindow()}
+	return h
+}
+
+// copies holds empty loads. Every turn needs a copy, which takes kilobytes even for one tenant.
+var copies = sync.Pool{New: func() any { return newLoad(limits{}) }}
+
 // copyFor returns a copy of the state of the candidates' tenants and destinations, with defaults
 // for those that have none yet. The policy can try out starts on the copy without changing l.
+// Call [load.recycle] on the copy after its last use.
 func (l *load) copyFor(candidates []candidate) *load {
-	part := newLoad(l.limits)
+	part := copies.Get().(*load)
+	part.limits = l.limits
 	part.running = l.running
 	part.started = l.started
 
@@ -95,6 +118,21 @@ func (l *load) copyFor(candidates []candidate) *load {
 		part.tenants[c.tenant] = l.tenants[c.tenant]
 	}
 	return part
+}
+
+// recycle empties a result of [load.copyFor], and keeps its memory for a later copy.
+func (l *load) recycle() {
+	for _, h := range l.flows { // order: newHealth overwrites them
+		l.spare = append(l.spare, h)
+	}
+	for _, h := range l.destinations { // order: as above
+		l.spare = append(l.spare, h)
+	}
+
+	clear(l.flows)
+	clear(l.destinations)
+	clear(l.tenants)
+	copies.Put(l)
 }
 
 // start records that an attempt at c begins.

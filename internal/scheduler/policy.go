@@ -65,8 +65,10 @@ const (
 // It changes none of its arguments.
 func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []candidate, wait time.Duration) {
 	planned := current.copyFor(due)
+	defer planned.recycle()
+
 	fresh, retries := planned.order(due, now)
-	chosen = slices.Grow(chosen, min(len(due), maxClaim))
+	chosen = slices.Grow(chosen, min(len(due), maxClaim, current.concurrency))
 
 	for len(chosen) < maxClaim && len(fresh)+len(retries) > 0 {
 		retrysTurn := planned.started%retryShare == retryShare-1 || len(fresh) == 0
@@ -105,56 +107,61 @@ func sooner(a, b time.Duration) time.Duration {
 	return min(a, b)
 }
 
+// A rank is the position of a candidate in [load.order].
+type rank struct {
+	*candidate
+	round  int           // lower goes first
+	waited time.Duration // within a round, longer goes first
+}
+
 // order splits the due candidates into new work and retries, each in the order in which they get
 // workers. Flows, each the work of one tenant for one destination, alternate, and the one with the
 // fewest running attempts goes first. During an outage, new work of the tenants with the fewest
 // failures goes first instead.
+//
+// The results are valid until l is recycled.
 func (l *load) order(due []candidate, now time.Time) (fresh, retries []*candidate) {
-	type place struct {
-		*candidate
-		round  int           // lower goes first
-		waited time.Duration // within a round, longer goes first
-	}
-
 	// Within a flow the oldest work goes first, unless that is what keeps failing.
-	places := make([]place, len(due))
+	l.ranks = l.ranks[:0]
 	for i, c := range due {
-		places[i] = place{candidate: &due[i], waited: now.Sub(c.due)}
+		r := rank{candidate: &due[i], waited: now.Sub(c.due)}
 		if l.prefersNewest(c, now) {
-			places[i].waited *= -1
+			r.waited *= -1
 		}
+		l.ranks = append(l.ranks, r)
 	}
-	byPlace := func(a, b place) int {
+	byRank := func(a, b rank) int {
 		return cmp.Or(cmp.Compare(a.round, b.round), cmp.Compare(b.waited, a.waited))
 	}
-	slices.SortStableFunc(places, byPlace)
+	slices.SortStableFunc(l.ranks, byRank)
 
 	// Flows take turns: the nth attempt of each is in round n.
 	ahead := map[int64]int{}
-	for i := range places {
-		p := &places[i]
-		own, dest := l.flows[p.flow], l.destinations[p.destination]
+	for i := range l.ranks {
+		r := &l.ranks[i]
+		own, dest := l.flows[r.flow], l.destinations[r.destination]
 		outage := dest.breaker.prefersNewest(now) || dest.breaker.doubts.flows.widespread()
-		if !p.retry && outage {
-			p.round = own.breaker.failures // the best probe comes from a tenant that has not failed
+		if !r.retry && outage {
+			r.round = own.breaker.failures // the best probe comes from a tenant that has not failed
 			continue
 		}
 
-		lane := p.lane(p.retry)
-		p.round = own.running + ahead[lane]
-		p.waited = now.Sub(latest(p.due, own.servedAt))
+		lane := r.lane(r.retry)
+		r.round = own.running + ahead[lane]
+		r.waited = now.Sub(latest(r.due, own.servedAt))
 		ahead[lane]++
 	}
-	slices.SortStableFunc(places, byPlace)
+	slices.SortStableFunc(l.ranks, byRank)
 
-	for _, p := range places {
-		if p.retry {
-			retries = append(retries, p.candidate)
+	l.fresh, l.retries = l.fresh[:0], l.retries[:0]
+	for _, r := range l.ranks {
+		if r.retry {
+			l.retries = append(l.retries, r.candidate)
 		} else {
-			fresh = append(fresh, p.candidate)
+			l.fresh = append(l.fresh, r.candidate)
 		}
 	}
-	return fresh, retries
+	return l.fresh, l.retries
 }
 
 // prefersNewest reports whether c should go before older work of the same tenant and destination. That

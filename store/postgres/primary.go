@@ -233,6 +233,6 @@ func (s *Store) Lineage() string {
 	if p == nil || generation == 0 {
 		return ""
 	}
-	primary := fmt.Sprint(p.cluster, "/", p.timeline)
+	primary := p.cluster + "/" + strconv.FormatInt(p.timeline, 10)
 	return core.NewLineage(primary, generation)
 }

@@ -46,6 +46,9 @@ type shape struct {
 
 func (s shape) has(column int) bool { return s.columns == "" || s.columns[column] == 1 }
 
+// count returns how many columns the shape has, of a statement with the given total.
+func (s shape) count(total int) int { return total - strings.Count(s.columns, "\x00") }
+
 func (s shape) isArray(column int) bool { return s.many && (s.uniform == "" || s.uniform[column] == 0) }
 
 // maxShapes limits the texts of one statement, since every connection prepares each that it uses. Texts
@@ -65,7 +68,7 @@ func (s *statement) queue(b *pgx.Batch, rows []store.Row, needed columnSet, extr
 	}
 	text, form := s.prepare(form)
 
-	args := make([]any, 0, min(len(s.columns), 32))
+	args := make([]any, 0, form.count(len(s.columns)))
 	for i, column := range s.columns[:len(s.columns)-len(extra)] {
 		switch {
 		case !form.has(i):

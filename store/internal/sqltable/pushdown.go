@@ -3,23 +3,28 @@ package sqltable
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/retryproof/retryproof/store"
 )
 
-// limitBlobs rewrites a select list so that the column l.Omit, and binary values longer than l.MaxBlob,
+// writeSelectList writes columns so that the column l.Omit, and binary values longer than l.MaxBlob,
 // are returned as NULL. The SQL function length checks the size without reading the value itself.
-func limitBlobs(l store.List, columns []string) []string {
-	columns = slices.Clone(columns)
+func writeSelectList(query *strings.Builder, l store.List, columns []string) {
 	for i, c := range l.Table.Columns {
+		if i > 0 {
+			query.WriteString(", ")
+		}
+
 		switch {
 		case c.Name == l.Omit:
-			columns[i] = "NULL"
+			query.WriteString("NULL")
 		case l.MaxBlob > 0 && c.Kind == store.Blob && i >= l.Table.Key:
-			columns[i] = fmt.Sprintf("CASE WHEN length(%s) <= %d THEN %s END", c.Name, l.MaxBlob, columns[i])
+			fmt.Fprintf(query, "CASE WHEN length(%s) <= %d THEN %s END", c.Name, l.MaxBlob, columns[i])
+		default:
+			query.WriteString(columns[i])
 		}
 	}
-	return columns
 }
 
 // Changed returns the positions of the columns that w, the update of an existing row, must write.

@@ -269,10 +269,15 @@ func (d *DB) ListQuery(l store.List, columns []string) (sql string, args []store
 			l.Summary.Column, d.Name(l.Table), strings.Join(where, " AND ")), args
 	}
 
-	columns = limitBlobs(l, columns)
+	// Queues scan wide tables many times a second, so the text is built in one buffer.
+	const bytesPerColumn = 40
+	var query strings.Builder
+	query.Grow(bytesPerColumn * len(columns))
+
 	args = append(args, store.N(l.Limit))
-	sql = fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %s",
-		strings.Join(columns, ", "), d.Name(l.Table), strings.Join(where, " AND "),
-		strings.Join(order, ", "), d.param(len(args)))
-	return sql, args
+	query.WriteString("SELECT ")
+	writeSelectList(&query, l, columns)
+	fmt.Fprintf(&query, " FROM %s WHERE %s ORDER BY %s LIMIT %s",
+		d.Name(l.Table), strings.Join(where, " AND "), strings.Join(order, ", "), d.param(len(args)))
+	return query.String(), args
 }
