@@ -67,8 +67,7 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 	switch {
 	case rec.CancelableJob():
 		r.Actions = append(r.Actions, Cancel)
-	case rec.Retries() && stage == scheduler.Running: // it ends by itself, so it is not resolved by hand
-	case rec.Retries() && stage == scheduler.Retrying && rec.State == engine.Unknown && rec.SavedState == "":
+	case endsByItself(rec, stage): // so it is not resolved by hand
 	case stage == engine.StageHeld, stage == engine.StageUnknown, rec.State == engine.Unknown:
 		r.Actions = append(r.Actions, Resolve)
 		r.Outcomes, r.TooEarlyUntil = rec.Outcomes(now, a.service.Scheduler.Skew)
@@ -87,6 +86,16 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 	default:
 		r.Next = a.nextForUnfinished(r, rec, now)
 	}
+}
+
+// endsByItself reports whether rec is a job or a free operation whose call is running, or will be repeated.
+// One whose reply is saved waits for its Commit, which may never succeed.
+func endsByItself(rec *engine.Record, stage scheduler.State) bool {
+	if !rec.Retries() {
+		return false
+	}
+	callsAgain := stage == scheduler.Retrying && rec.State == engine.Unknown && rec.SavedState == ""
+	return stage == scheduler.Running || callsAgain
 }
 
 // adviseCall sets the fields of r that concern the action [CallAgain]: whether it is offered, whether
