@@ -44,6 +44,23 @@ func TestPublish_DeliversOnlyCommittedEvents(t *testing.T) {
 	apptest.Equal(t, "log", s.Logs.String(), "")
 }
 
+func TestPublish_KeepsTheApplicationsOwnGroupedHeader(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"grouped", "Grouped"} {
+		a := apptest.NewApp(t)
+		var got string
+		a.Must(a.Subscribe("billing", func(_ context.Context, _ store.DB, m retryproof.Message) error {
+			got = m.Headers["grouped"]
+			return nil
+		}))
+
+		event := retryproof.Event{ID: "order-1", Group: "order-1", Headers: map[string]string{name: "by-region"}}
+		a.Must(a.PublishInTx(nil, event))
+		a.Drain()
+		apptest.Equal(t, "header "+name, got, "by-region")
+	}
+}
+
 func TestPublish_DefaultIDsAreDistinct(t *testing.T) {
 	t.Parallel()
 	s := apptest.NewSubscriber(t, nil)

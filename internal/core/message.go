@@ -1,6 +1,7 @@
 package core
 
 import (
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -30,8 +31,19 @@ type Message struct {
 const PositionHeader = "retryproof-position"
 
 // GroupedHeader marks an event whose publisher has set a Group that equals its ID. Without the header, such an
-// event counts as having no group, because the ID is the default.
+// event counts as having no group, because the ID is the default. The application's own header of that name
+// serves as well, whatever its value.
 const GroupedHeader = "grouped"
+
+// HasHeader reports whether headers has the given name, in any case.
+func HasHeader(headers map[string]string, name string) bool {
+	for other := range headers { // order: any match gives the same result
+		if strings.EqualFold(other, name) {
+			return true
+		}
+	}
+	return false
+}
 
 // StorableGroup returns a message's group as text that Event.Group accepts. Unlike an ID, a group need not
 // stay distinct from every escaped one. So valid text is unchanged, even if it starts with a quotation mark.

@@ -273,7 +273,7 @@ func hasGroup(m queue.Message) bool {
 	if !ours {
 		return m.Group != ""
 	}
-	return m.Group != id || m.Headers[core.GroupedHeader] != ""
+	return m.Group != id || core.HasHeader(m.Headers, core.GroupedHeader)
 }
 
 // originalHeader marks a queued row that holds a broker's message. Its value has the fields
