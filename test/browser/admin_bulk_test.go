@@ -4,6 +4,7 @@ package browser
 
 import (
 	"context"
+	"errors"
 	"net/http/httptest"
 	"strings"
 	"sync"
@@ -32,9 +33,13 @@ func (s *shop) act(kind admin.Kind, targets ...string) {
 	s.must(err)
 }
 
-// startNewsletters starts a job without a key for each of the tenants.
+// startNewsletters starts a job without a key for each of the tenants. While the shop is broken, only the
+// first can be sent.
 func (s *shop) startNewsletters(config retryproof.JobConfig, tenants ...string) (ids []string) {
-	send := func(context.Context, map[string]string) error {
+	send := func(ctx context.Context, _ map[string]string) error {
+		if attempt, _ := retryproof.AttemptFromContext(ctx); s.broken.Load() && string(attempt.ID) != ids[0] {
+			return errors.New("the mail server is down")
+		}
 		s.mailed.Add(1)
 		return nil
 	}
@@ -82,8 +87,7 @@ func TestAdmin_CancelsOneTenantAndShowsTheTotals(t *testing.T) {
 	p.press(`[name=target]`)
 
 	// One of the three is sent before the operator confirms.
-	s.act(admin.Cancel, ids[1:3]...)
-	s.act(admin.Cancel, ids[3:]...)
+	s.broken.Store(true)
 	s.act(admin.Resume, "operation/newsletter")
 	s.clock.Advance(time.Minute)
 	s.run("recover:")
