@@ -142,7 +142,7 @@ func (s sample) search(began, ended time.Time) worker.Search[store.Key] {
 func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 	marks := &q.bookmarks
 	after := marks.queue
-	found := sample{backlog: after > 0, resumed: after > 0, readAt: now}
+	found := sample{keys: q.pageKeys[:0], backlog: after > 0, resumed: after > 0, readAt: now}
 
 	var entered int64 // the group whose first page has been read
 	for pages := 0; pages < maxPages || entered != 0; pages++ {

@@ -27,9 +27,10 @@ func (q *Queue[T]) keepRest(ctx context.Context, found sample, chosen []candidat
 	// see the database as it is.
 	if !found.backlog || found.partial || found.resumed || !worker.Loops(ctx) {
 		q.pageSize = pageSize
-		q.page = nil
+		q.page, q.pageKeys = nil, nil
 		return
 	}
+	q.pageKeys = found.keys // no scan runs until takeRest has dropped this sample
 
 	started := make([]bool, len(found.keys))
 	for _, c := range chosen {

@@ -188,7 +188,7 @@ func (q *Queue[T]) isPaused(ctx context.Context) (bool, error) {
 
 // choose returns the due candidates that may start now, and how long until another may, if that is
 // only a matter of time. The chosen ones count against the limits that all queues of the process
-// share until unreserve is called.
+// share until unreserve is called, and must not be modified before that.
 func (q *Queue[T]) choose(due []candidate) (chosen []candidate, wait time.Duration, unreserve func()) {
 	now := q.Clock.Now()
 	process := &q.root().inFlight
@@ -216,9 +216,8 @@ func (q *Queue[T]) choose(due []candidate) (chosen []candidate, wait time.Durati
 		wait = sooner(wait, sharedPause)
 	}
 
-	reserved := slices.Clone(chosen)
-	process.addLocked(+1, reserved)
-	return chosen, wait, func() { process.add(-1, reserved...) }
+	process.addLocked(+1, chosen)
+	return chosen, wait, func() { process.add(-1, chosen...) }
 }
 
 func (q *Queue[T]) needsPlace(c candidate) bool { return q.share != nil && !c.local }
