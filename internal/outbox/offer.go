@@ -17,6 +17,9 @@ import (
 // offerFor is how much of a message's visibility timeout may have passed when a receiver accepts it.
 const offerFor = time.Second
 
+// giveBackTimeout limits [Queue.giveBack]. It must allow for a slow database, where offers expire during the move.
+const giveBackTimeout = 5 * time.Second
+
 // Receiver is a subscription that this process consumes.
 type Receiver struct {
 	Name  string
@@ -88,7 +91,7 @@ func (q *Queue) giveBack(ctx context.Context, rows []*Row) {
 	if len(rows) == 0 {
 		return
 	}
-	ctx, cancel := q.Clock.WithTimeout(context.WithoutCancel(ctx), offerFor)
+	ctx, cancel := q.Clock.WithTimeout(context.WithoutCancel(ctx), giveBackTimeout)
 	defer cancel()
 
 	_, _ = q.settle(ctx, "queue.give_back", rows, func(tx *store.Tx, row *Row) {
