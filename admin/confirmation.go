@@ -30,9 +30,11 @@ func (a *Admin) checkUnchanged(ctx context.Context, c Command, shown string) err
 	case c.Kind == NothingLost:
 		return a.checkNoLossSince(ctx, shownAt)
 	case c.Kind == Cancel:
-		return a.checkNotCanceled(ctx, c.Targets)
+		return a.checkEach(ctx, c.Targets, a.checkNotCanceled)
 	case c.Kind == CallAgain || rulesOutEffect:
-		return a.checkNoCallSince(ctx, c.Targets, shownAt)
+		return a.checkEach(ctx, c.Targets, func(_ context.Context, id string, rec *engine.Record) error {
+			return checkNoCallSince(id, rec, shownAt)
+		})
 	}
 	return nil
 }
@@ -52,9 +54,11 @@ func (a *Admin) checkNoLossSince(ctx context.Context, shownAt time.Time) error {
 	return nil
 }
 
-// checkNotCanceled rejects a form that cancels work for the second time. That action would succeed, and the
-// audit log would credit it to an operator who has changed nothing.
-func (a *Admin) checkNotCanceled(ctx context.Context, targets []string) error {
+// checkEach returns the first error of check for the records of targets. It skips a missing record, because
+// the action on that fails when it runs.
+func (a *Admin) checkEach(
+	ctx context.Context, targets []string, check func(ctx context.Context, id string, rec *engine.Record) error,
+) error {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
@@ -63,43 +67,41 @@ func (a *Admin) checkNotCanceled(ctx context.Context, targets []string) error {
 		if err != nil {
 			return err
 		}
-		if rec == nil { // the action on a missing record fails when it runs
+		if rec == nil {
 			continue
 		}
-
-		// The request to cancel a saga is stored with its current step.
-		var r Request
-		if rec.SagaStatus != "" {
-			if err := a.addSaga(ctx, &r, rec); err != nil {
-				return err
-			}
-		}
-		sagaCanceled := r.Saga != nil && r.Saga.CancelRequested
-		if sagaCanceled || rec.CancelRequested || rec.State == engine.Void {
-			return invalid("%s has been canceled since this page was shown, so nothing was changed", id)
+		if err := check(ctx, id, rec); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (a *Admin) checkNoCallSince(ctx context.Context, targets []string, shownAt time.Time) error {
-	ctx, cancel := a.bound(ctx)
-	defer cancel()
-
-	for _, id := range targets {
-		rec, err := a.service.IDs.Find(ctx, a.service.DB, retrytype.ID(id))
-		if err != nil {
+// checkNotCanceled rejects a form that cancels work for the second time. That action would succeed, and the
+// audit log would credit it to an operator who has changed nothing.
+func (a *Admin) checkNotCanceled(ctx context.Context, id string, rec *engine.Record) error {
+	// The request to cancel a saga is stored with its current step.
+	var r Request
+	if rec.SagaStatus != "" {
+		if err := a.addSaga(ctx, &r, rec); err != nil {
 			return err
 		}
+	}
 
-		// A job or a free operation may run twice, and the action on a missing record fails when it runs.
-		if rec == nil || rec.Retries() {
-			continue
-		}
-		if rec.CallingUntil.After(shownAt) || rec.DoubtUntil.After(shownAt) {
-			return invalid("%s has had a call that may have taken effect since this page was shown; "+
-				"nothing was changed, so check the provider once more before you submit this again", id)
-		}
+	sagaCanceled := r.Saga != nil && r.Saga.CancelRequested
+	if sagaCanceled || rec.CancelRequested || rec.State == engine.Void {
+		return invalid("%s has been canceled since this page was shown, so nothing was changed", id)
+	}
+	return nil
+}
+
+func checkNoCallSince(id string, rec *engine.Record, shownAt time.Time) error {
+	if rec.Retries() { // a job or a free operation may run twice
+		return nil
+	}
+	if rec.CallingUntil.After(shownAt) || rec.DoubtUntil.After(shownAt) {
+		return invalid("%s has had a call that may have taken effect since this page was shown; "+
+			"nothing was changed, so check the provider once more before you submit this again", id)
 	}
 	return nil
 }
