@@ -151,7 +151,8 @@ func (a *Admin) adviseGiveUp(r *Request, rec *engine.Record, now time.Time) {
 func reasonFor(rec *engine.Record, stage scheduler.State, failureCode string) string {
 	switch {
 	case rec.Owed() && rec.Contested:
-		return "This undo has had a conflict, so read its audit trail and check the provider before you settle it by hand."
+		return "This undo has had a conflict and may have taken effect, " +
+			"so read its timeline and check the provider before you settle it by hand."
 	case rec.Owed() && undoesUncommittedStep(rec):
 		return "This undo is owed, but its input lacks what the step's Commit would have added, " +
 			"so settle it by hand unless it works without that."

@@ -174,6 +174,10 @@ func TestSaga_ShowsTheRealStateOfEachUndo(t *testing.T) {
 	equal(t, "the later undo, while the first is called again", undo("release").State, retrytype.StateSucceeded)
 
 	s.step("recover:checkout.refund")
+	must(s.RecordConflict(t.Context(), retrytype.ID(refund), "bank", "the statement lists a refund"))
+	equal(t, "warned of a second refund", s.shows("request?id="+refund, "conflict and may have taken effect"), true)
+	equal(t, "the conflict is shown", s.shows("request?id="+refund, "the statement lists a refund"), true)
+
 	s.submit(s.Admin, command(admin.DismissFailure, refund), admin.Done)
 	equal(t, "settled", undo("refund").SettledByHand && !undo("refund").Owed, true)
 	for _, id := range []string{root, refund} {
