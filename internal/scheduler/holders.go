@@ -47,7 +47,10 @@ type holders []holder
 func (s *Scheduler) holdersOf(row *settings, now time.Time) holders {
 	var all holders
 	if row.holders != "" {
-		_ = json.Unmarshal([]byte(row.holders), &all) // running holders replace a damaged list as they renew
+		if err := json.Unmarshal([]byte(row.holders), &all); err != nil {
+			s.damageLog.Limit(s.Logger, now).Warn("the stored list of a shared limit's holders is damaged; "+
+				"the limit can be exceeded until they renew their places", "limit", row.name, "error", err)
+		}
 	}
 
 	inGrace := now.Sub(time.UnixMicro(s.failedAt.Load())) < ownerGrace
