@@ -311,3 +311,96 @@ func TestFreely_GivesUpWithoutWaitingForItsRate(t *testing.T) {
 		r.wantEnds(0, 1)
 	})
 }
+
+// waitTwoDays returns a call whose provider needs two days from now.
+func waitTwoDays(a *apptest.App) renderFunc {
+	until := a.Clock.Now().Add(48 * time.Hour)
+	return func(context.Context) (string, error) {
+		if a.Clock.Now().Before(until) {
+			return "", &retryproof.WaitError{For: "an approval", Until: until}
+		}
+		return "picture", nil
+	}
+}
+
+// passHours runs the due work after each hour.
+func passHours(a *apptest.App, hours int) {
+	for range hours {
+		a.Clock.Advance(time.Hour)
+		a.Drain()
+	}
+}
+
+func TestFreely_NextCallWaitsForUntil(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		allowed, calls     int
+		committed, aborted int
+	}{
+		"with a call left":    {allowed: 3, calls: 2, committed: 1},
+		"after the last call": {allowed: 1, calls: 1, aborted: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := apptest.NewApp(t)
+			r := newRenderer(a, waitTwoDays(a), func(op *renderOperation) { op.Repeat = retryproof.Freely(test.allowed) })
+			r.start("k")
+			a.Drain()
+
+			passHours(a, 47)
+			apptest.Equal(a, "calls", r.calls.Load(), 1)
+			r.wantEnds(0, 0)
+
+			passHours(a, 1)
+			apptest.Equal(a, "calls", int(r.calls.Load()), test.calls)
+			r.wantEnds(test.committed, test.aborted)
+		})
+	}
+}
+
+func TestFreely_WaitEndsEarly(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		end                       func(*renderer, retrytype.ID)
+		calls, committed, aborted int
+	}{
+		"by a report": {calls: 1, committed: 1, end: func(r *renderer, id retrytype.ID) {
+			r.Must(apptest.ErrOf(r.op.Report(r.Context(), id, retryproof.Report[string]{Source: "webhook", Reply: "picture"})))
+		}},
+		"by GiveUp": {calls: 1, aborted: 1, end: func(r *renderer, _ retrytype.ID) { r.giveUp("k") }},
+		"by an earlier Until": {calls: 2, end: func(r *renderer, id retrytype.ID) {
+			wait := &retryproof.WaitError{For: "an approval", Until: r.Clock.Now().Add(time.Minute)}
+			r.Must(apptest.ErrOf(r.op.Report(r.Context(), id, retryproof.Report[string]{Source: "webhook", Err: wait})))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := apptest.NewApp(t)
+			r := newRenderer(a, waitTwoDays(a))
+			id := r.start("k")
+			a.Drain()
+			passHours(a, 24)
+
+			test.end(r, id)
+			passHours(a, 1)
+			apptest.Equal(a, "calls", int(r.calls.Load()), test.calls)
+			r.wantEnds(test.committed, test.aborted)
+		})
+	}
+}
+
+func TestFreely_ReportExtendsTheWait(t *testing.T) {
+	t.Parallel()
+	a := apptest.NewApp(t)
+	r := newRenderer(a, waitTwoDays(a))
+	id := r.start("k")
+	a.Drain()
+
+	wait := &retryproof.WaitError{For: "an approval", Until: a.Clock.Now().Add(72 * time.Hour)}
+	a.Must(apptest.ErrOf(r.op.Report(a.Context(), id, retryproof.Report[string]{Source: "webhook", Err: wait})))
+	passHours(a, 71)
+	apptest.Equal(a, "calls", r.calls.Load(), 1)
+
+	passHours(a, 1)
+	r.wantEnds(1, 0)
+}

@@ -21,6 +21,27 @@ func (rec *Record) Retries() bool { return rec.Job || rec.Repeat.Freely }
 // retriesByItself is like [Record.Retries], but false if an earlier release has left rec to an operator.
 func (rec *Record) retriesByItself() bool { return rec.Job || rec.Repeat.Freely && !rec.Idle() }
 
+// awaitsProvider reports whether rec is a free operation that is in the wait of a WaitError. The provider has
+// the work and may report its outcome, so rec is neither called again nor given up before Record.WaitUntil.
+func (rec *Record) awaitsProvider(now time.Time) bool {
+	if !rec.Repeat.Freely || !now.Before(rec.WaitUntil) {
+		return false
+	}
+
+	// A reply ends the wait, and so do the application's deadline and an operator's request for a call.
+	return rec.SavedReply == nil && !rec.GivesUp(now) && !rec.hasGrant()
+}
+
+// replaceWait is [Record.addWait] for a report. No attempt follows a report, so a wait that has become
+// shorter must move the due time too.
+func (rec *Record) replaceWait(until, now time.Time) {
+	dueAfterWait := rec.awaitsProvider(now) && !rec.Leased(now, 0)
+	rec.addWait(until)
+	if dueAfterWait && rec.WaitUntil.Before(rec.NextAt) {
+		rec.NextAt = latest(rec.WaitUntil, micro(now))
+	}
+}
+
 // awaitsEnd reports whether rec is due for the attempt that gives it up.
 func (rec *Record) awaitsEnd(now time.Time) bool {
 	return rec.Retries() && rec.State == Unknown && !rec.repeatable(now) && !rec.Due().After(now)

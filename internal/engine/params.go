@@ -163,7 +163,7 @@ func reportParams(
 	s.If = func(rec *Record) bool { return !rec.mayBePastFailure(f) && !rec.mayBeFailedCopy(f) }
 	if !f.WaitUntil.IsZero() {
 		s.Acknowledged = true
-		s.Learn = func(rec *Record) { rec.addWait(f.WaitUntil) }
+		s.Learn = func(rec *Record) { rec.replaceWait(f.WaitUntil, now) }
 	}
 	return s
 }

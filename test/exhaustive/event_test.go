@@ -27,7 +27,7 @@ func (w *world) events() []fault {
 	}
 
 	for _, outcome := range []string{ofPayment, ofDecline} {
-		if w.announced(outcome) != nil && !w.setting.givesUp() {
+		if w.announced(outcome) != nil && w.setting.repeat != job {
 			menu = append(menu, webhook.with(outcome))
 		}
 	}
@@ -84,12 +84,14 @@ const ofPayment, ofDecline = "payment", "decline"
 
 // deliver sends the webhook for r. If that fails, the provider sends it again once the work is at rest.
 func (w *world) deliver(r *request) {
-	reply, err := r.reply(w.clock.Now())
+	reply, err := r.reply(r.decidedAt)
+	endsWork := err == nil && w.record().State == retrytype.StateUnknown
 	w.undelivered = nil
 	w.act(func(p *process) {
 		report := retryproof.Report[string]{Source: "webhook", Reply: reply, Err: err}
 		result, err := p.op.Report(context.Background(), w.id, report)
 		w.note("Report returns", describe(string(result), err))
+		w.reported = w.reported || endsWork && err == nil
 		if retrytype.OutcomeOf(err) == retrytype.Unknown && err != nil {
 			w.undelivered = r
 		}
@@ -99,8 +101,9 @@ func (w *world) deliver(r *request) {
 // announced returns a request with the given outcome that a webhook can report now, or nil.
 func (w *world) announced(outcome string) *request {
 	now := w.clock.Now()
+	decidesEarly := w.setting.repeat == freely // no attempt lets time pass during its wait
 	return w.bank.find(now, func(r *request) bool {
-		return r.declined == (outcome == ofDecline) && !now.Before(r.decidedAt)
+		return r.declined == (outcome == ofDecline) && (decidesEarly || !now.Before(r.decidedAt))
 	})
 }
 

@@ -27,6 +27,7 @@ const (
 
 	failedSearch fault = "failed-search"
 	failedHook   fault = "failed-hook"
+	brokenHook   fault = "broken-hook"
 	failedCommit fault = "failed-commit"
 	lostAck      fault = "lost-ack"
 
@@ -57,6 +58,7 @@ var faultWords = map[fault]string{
 	stalledCall:  "the process freezes inside Call, and sends its request once the work is at rest",
 	failedSearch: "the search fails",
 	failedHook:   "Operation.Commit fails",
+	brokenHook:   "Operation.Commit fails from now on",
 	failedCommit: "the database fails to commit",
 	lostAck:      "the database commits, but its acknowledgement is lost",
 	crash:        "the process crashes",

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
@@ -62,6 +63,10 @@ type history struct {
 	acting          admin.Kind // the operator's running action, until it has written the record
 	givenUpAt       int        // the version of the record with which an operator has given up, while that holds
 	calledAfterStop bool       // by an attempt that began after that
+
+	waitUntil    time.Time // of the latest WaitError from a call
+	calledInWait bool      // a call has begun before that time
+	reported     bool      // Report has returned nil for a payment of unfinished work
 
 	declineFound bool // by the latest search
 	callOwed     bool // the latest fault is an accepted call-again, and no call has followed
@@ -232,6 +237,9 @@ func (w *world) judge() verdict {
 		return v
 	}
 	if v := w.judgeReceipt(); v.rule != "" {
+		return v
+	}
+	if v := w.judgeFreely(); v.rule != "" {
 		return v
 	}
 	if v := w.judgeProgress(); v != (verdict{}) {

@@ -103,9 +103,8 @@ var receipts = store.NewTable("receipts", func(r *receipt, c *store.Columns) {
 	store.Text(c, "replies", &r.replies)
 })
 
-// commit is the application's Operation.Commit. It fails after its write, which must then roll back.
-func (p *process) commit(ctx context.Context, db store.DB, caller, reply string) (string, error) {
-	err := db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+func addReceipt(ctx context.Context, db store.DB, caller, reply string) error {
+	return db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
 		row := receipt{caller: caller, replies: reply}
 		if earlier := receipts.Get(tx, store.S(caller)); earlier != nil {
 			row.replies = earlier.replies + " " + reply
@@ -113,11 +112,19 @@ func (p *process) commit(ctx context.Context, db store.DB, caller, reply string)
 		receipts.Put(tx, &row)
 		return nil
 	}})
-	if err != nil {
+}
+
+// commit is the application's Operation.Commit. It fails after its write, which must then roll back.
+func (p *process) commit(ctx context.Context, db store.DB, caller, reply string) (string, error) {
+	if err := addReceipt(ctx, db, caller, reply); err != nil {
 		return "", err
 	}
 
-	if !p.dead && p.w.pickOf(failedHook) != "" {
+	menu := []fault{failedHook}
+	if p.release.repeat == freely { // under any other rule, only a fix of Commit could end the work
+		menu = append(menu, brokenHook)
+	}
+	if p.w.had[brokenHook] > 0 || !p.dead && p.w.pickOf(menu...) != "" {
 		return "", errFault
 	}
 	return reply, nil
@@ -125,10 +132,15 @@ func (p *process) commit(ctx context.Context, db store.DB, caller, reply string)
 
 const aborted = "aborted"
 
-// abort is the application's Operation.Abort, which writes and fails as its Commit does.
+// abort is the application's Operation.Abort, which also fails after its write.
 func (p *process) abort(ctx context.Context, db store.DB, caller string, _ *retryproof.Failure) error {
-	_, err := p.commit(ctx, db, caller, aborted)
-	return err
+	if err := addReceipt(ctx, db, caller, aborted); err != nil {
+		return err
+	}
+	if !p.dead && p.w.pickOf(failedHook) != "" {
+		return errFault
+	}
+	return nil
 }
 
 func (p *process) console() *admin.Admin { return admin.New(p.client) }

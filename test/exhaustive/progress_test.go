@@ -86,6 +86,35 @@ func (w *world) judgeTimes() verdict {
 	return verdict{}
 }
 
+// judgeFreely checks that a free operation waits for the provider, and keeps a reply that it can store.
+func (w *world) judgeFreely() verdict {
+	if w.setting.repeat != freely {
+		return verdict{}
+	}
+	rec := w.record()
+	failed := rec.State == retrytype.StateFailed
+
+	// These faults lose a WaitError, or let another attempt begin before it is stored.
+	knowsWait := w.had[crash]+w.had[failover]+w.stalls() == 0
+	mustWait := knowsWait && w.accepted[string(admin.CallAgain)] == 0
+	gaveUp := failed && rec.Failure.Code == "gave-up"
+
+	commitFailedOnce := w.had[failedHook] == 1 && len(w.payments(false)) > 0
+	thenGivenUp := w.had[operator] == 1 && w.accepted[string(admin.GiveUp)] == 1 && w.faultCount() == 2
+
+	switch {
+	case mustWait && w.calledInWait:
+		return broken(tooManyEffects, "a call began before the end of a wait")
+	case knowsWait && gaveUp && rec.UpdatedAt.Before(w.waitUntil):
+		return broken(notEnded, "it gave up before the end of a wait")
+	case w.reported && failed && w.had[failover] == 0:
+		return broken(wrongState, "a reported payment was ignored")
+	case failed && commitFailedOnce && thenGivenUp:
+		return broken(notEnded, "Commit got no further try after give-up")
+	}
+	return verdict{}
+}
+
 // doubts returns how many calls the faults can have left without a known outcome. A failure of the
 // database or of Operation.Commit leaves none, because the process keeps the reply.
 func (w *world) doubts() int {
@@ -97,7 +126,12 @@ func (w *world) doubts() int {
 
 	// The provider may refuse a later call only because it is a duplicate.
 	refusesLaterCall := n+w.stalls() > 0 && w.had[rejected]+w.had[declined] > 0
-	if w.had[outage]+w.had[undecided] > 0 || refusesLaterCall {
+	if w.setting.repeat == freely { // it makes no call during a wait
+		n += w.had[undecided]
+	} else if w.had[undecided] > 0 {
+		n += copies
+	}
+	if w.had[outage] > 0 || refusesLaterCall {
 		n += copies
 	}
 	return n

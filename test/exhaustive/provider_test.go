@@ -121,6 +121,7 @@ func (p *process) call(ctx context.Context, key, _ string) (string, error) {
 	if w.givenUpAt > 0 && !p.predatesStop {
 		w.calledAfterStop = true
 	}
+	w.calledInWait = w.calledInWait || w.clock.Now().Before(w.waitUntil)
 	r.beganAt, r.afterAction = w.clock.Now(), len(w.hastenedAt) > 0
 	w.noteResumed(r)
 	if p.superseded {
@@ -133,6 +134,9 @@ func (p *process) call(ctx context.Context, key, _ string) (string, error) {
 	f := w.pick(w.callFaults)
 	reply, err := p.send(ctx, r, f)
 	_, w.lastRejected = errors.AsType[*retryproof.Failure](err)
+	if wait, ok := errors.AsType[*retryproof.WaitError](err); ok {
+		w.waitUntil = wait.Until
+	}
 	if w.tell {
 		w.note("Call returns", describe(reply, err))
 	}
@@ -142,8 +146,11 @@ func (p *process) call(ctx context.Context, key, _ string) (string, error) {
 
 func (w *world) callFaults() []fault {
 	menu := []fault{lostRequest, lostReply, lateCall, declined, noEffect}
-	if w.setting.givesUp() {
+	switch w.setting.repeat {
+	case job:
 		return menu
+	case freely:
+		return append(menu, undecided)
 	}
 	menu = append(menu, rejected, undecided, resent, stalledCall)
 

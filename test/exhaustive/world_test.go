@@ -177,10 +177,10 @@ func (w *world) record() retryproof.Record[string] {
 // first, or is replaced if it has crashed.
 func (w *world) act(f func(*process)) {
 	p := w.process
-	failures := func() int { return w.had[failedCommit] + w.had[lostAck] + w.had[failedHook] + w.had[failover] }
 	f(p)
 
-	for range failures() {
+	failures := w.had[failedCommit] + w.had[lostAck] + w.had[failedHook] + w.had[brokenHook] + w.had[failover]
+	for range failures {
 		p.storeResults()
 	}
 	p.dropIdleStalls()
@@ -253,6 +253,10 @@ func (w *world) run(limit int) {
 			w.act(func(p *process) { attempts += p.step("recover:pay") })
 		case rec.State == "", rec.State.Final():
 			return
+		case w.had[brokenHook] > 0 && w.repeats >= 2: // nothing else can end it
+			w.note("the user loses patience, and gives up")
+			w.operate(string(admin.GiveUp))
+			w.stir()
 		case rec.State == retrytype.StatePending, !rec.NextAttemptAt.IsZero() && !w.onlySearches():
 			w.attempt(rec.NextAttemptAt)
 			attempts++
