@@ -3,6 +3,7 @@ package codec
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"reflect"
 	"strings"
 	"time"
@@ -29,8 +30,8 @@ func CanonicalFrom(pointer any) (_ []byte, err error) {
 	case *time.Time:
 		return Encode(p.UTC())
 	case binary:
-		data, random, err := encodeTwice(v, marshalBinary)
-		if !random {
+		data, varies, err := encodeAndCompare(v, marshalBinary)
+		if varies == steady {
 			return data, err
 		}
 		return c.encode(c.plaintext(v))
@@ -48,6 +49,7 @@ const maxPlaintextDepth = 1000
 type canonicalizer struct {
 	onlyPlaintext bool // replace with null whatever is outside the values with a random encoding
 
+	found int // how many such values have been copied
 	depth int // levels below the outermost such value, or 0 outside one
 	err   error
 }
@@ -59,8 +61,8 @@ func (c *canonicalizer) encode(copied any) ([]byte, error) {
 		return nil, c.err
 	}
 	data, err := marshal(copied)
-	if err != nil {
-		return nil, err
+	if err != nil { // as for a set of structs, whose map has no JSON
+		return nil, errors.Join(err, errNotData)
 	}
 	if normalized, err := strictjson.Canonical(data); err == nil {
 		return normalized, nil
@@ -79,12 +81,15 @@ func (c *canonicalizer) value(v reflect.Value) any {
 		return c.contents(v)
 	}
 
-	data, random, err := encodeTwice(v, marshal)
+	data, varies, err := encodeAndCompare(v, marshal)
 	if err != nil {
 		c.err = err
 		return nil
 	}
-	if random {
+	if varies == shuffled && c.skipsLeaves() {
+		return nil
+	}
+	if varies != steady {
 		return c.plaintext(v)
 	}
 	// Inside an encrypted value (c.depth > 0), do not trust a marshal method that has no matching
@@ -98,6 +103,7 @@ func (c *canonicalizer) value(v reflect.Value) any {
 // plaintext returns what identifies a value whose encoding differs each time, as with encryption:
 // the result of its Fingerprint method, or else a copy of its fields in memory.
 func (c *canonicalizer) plaintext(v reflect.Value) any {
+	c.found++
 	if custom, ok := pointerToCopy(v).Interface().(fingerprinter); ok {
 		return custom.Fingerprint()
 	}
@@ -143,9 +149,12 @@ func (c *canonicalizer) contents(v reflect.Value) any {
 		if t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8 {
 			break
 		}
-		elements := make([]any, v.Len())
+		elements, before := make([]any, v.Len()), c.found
 		for i := range elements {
 			elements[i] = c.value(v.Index(i))
+		}
+		if c.found == before { // in an interface, it may stand for a marshaler, which is a leaf
+			return c.leaf(elements)
 		}
 		return elements
 
@@ -178,11 +187,13 @@ func (c *canonicalizer) fields(v reflect.Value) map[string]any {
 // leaf returns the copy of a value that is not taken apart any further. That is v itself, or nil if
 // only plaintext is wanted and v is outside every value with a random encoding.
 func (c *canonicalizer) leaf(v any) any {
-	if c.onlyPlaintext && c.depth == 0 {
+	if c.skipsLeaves() {
 		return nil
 	}
 	return v
 }
+
+func (c *canonicalizer) skipsLeaves() bool { return c.onlyPlaintext && c.depth == 0 }
 
 // withoutMarshaler returns a scalar or a slice of bytes in a type that has no marshal method.
 func withoutMarshaler(v reflect.Value) any {

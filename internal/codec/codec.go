@@ -155,8 +155,8 @@ func DecodeInto(data []byte, pointer any) (err error) {
 		if !json.Valid(data) {
 			return nil // other formats define their own compatibility
 		}
-		again, random, err := encodeTwice(reflect.ValueOf(p).Elem(), marshalBinary)
-		if err != nil || random {
+		again, varies, err := encodeAndCompare(reflect.ValueOf(p).Elem(), marshalBinary)
+		if err != nil || varies != steady {
 			return err
 		}
 		return checkLossless(data, again, p)

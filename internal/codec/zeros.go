@@ -123,8 +123,8 @@ func (n *fieldTree) add(v reflect.Value) (zero bool) {
 // from its JSON, so the fields are read from the method's output. If that output is random, as with
 // encryption, or the type declares no fields, n is marked as open: it accepts any explicit zero.
 func (n *fieldTree) addMarshaler(v reflect.Value) (zero bool) {
-	data, random, _ := encodeTwice(v, marshal) // decodeJSON has encoded this value
-	if random {
+	data, varies, _ := encodeAndCompare(v, marshal) // decodeJSON has encoded this value
+	if varies != steady {
 		n.open = true
 		return false
 	}

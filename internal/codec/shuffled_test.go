@@ -1,0 +1,124 @@
+package codec_test
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/retryproof/retryproof/internal/codec"
+)
+
+// set is encoded as a list, in the random order of its map.
+type set[T comparable] map[T]struct{}
+
+func setOf[T comparable](members ...T) set[T] {
+	s := set[T]{}
+	for _, member := range members {
+		s[member] = struct{}{}
+	}
+	return s
+}
+
+func (s set[T]) MarshalJSON() ([]byte, error) { return json.Marshal(slices.Collect(maps.Keys(s))) }
+
+func (s *set[T]) UnmarshalJSON(data []byte) error {
+	var members []T
+	err := json.Unmarshal(data, &members)
+	*s = setOf(members...)
+	return err
+}
+
+// grants keeps its set private, and joins it into one string.
+type grants struct{ members set[string] }
+
+func (s grants) MarshalText() ([]byte, error) {
+	return []byte(strings.Join(slices.Collect(maps.Keys(s.members)), " ")), nil
+}
+
+func (s *grants) UnmarshalText(text []byte) error {
+	s.members = setOf(strings.Fields(string(text))...)
+	return nil
+}
+
+func TestEncode_AlwaysAcceptsASetInRandomOrder(t *testing.T) {
+	t.Parallel()
+	type input struct {
+		Extra  any
+		Tags   set[string]
+		Scopes *grants
+		Card   *Sealed[int]
+	}
+
+	for name, in := range map[string]input{
+		"two in an any":       {Extra: setOf("a", "b")},
+		"nine in an any":      {Extra: map[string]any{"ids": setOf(1, 2, 3, 4, 5, 6, 7, 8, 9)}},
+		"beside a ciphertext": {Extra: setOf("a", "b", "c"), Card: &Sealed[int]{1}},
+		"in a typed field":    {Tags: setOf("a", "b")},
+		"in a private field":  {Scopes: &grants{setOf("read", "write")}},
+	} {
+		fingerprints := map[string]bool{}
+		for range 200 {
+			data, err := codec.Encode(in)
+			if err == nil {
+				_, err = codec.Decode[input](data)
+			}
+			form, formErr := codec.Canonical(in)
+			if err != nil || formErr != nil {
+				t.Fatalf("%s: %v, %v", name, err, formErr)
+			}
+			fingerprints[string(form)] = true
+		}
+		if len(fingerprints) != 1 {
+			t.Errorf("%s: a retry would not match: %v", name, fingerprints)
+		}
+	}
+}
+
+func TestEncode_AlwaysRejectsACiphertextInAnAny(t *testing.T) {
+	t.Parallel()
+	for range 200 {
+		if _, err := codec.Encode([]any{setOf("a", "b", "c"), Sealed[int]{1}}); err == nil {
+			t.Fatal("a value that is decoded as its ciphertext was accepted")
+		}
+	}
+}
+
+func TestCanonical_TellsSetsApart(t *testing.T) {
+	t.Parallel()
+	wantSameCanonical(t, setOf("ab", "cd"), setOf("cd", "ab"), true)
+	wantSameCanonical(t, setOf("ab", "cd"), setOf("ad", "cb"), false)
+}
+
+func TestCanonical_NamesTheRemedyForASetOfStructs(t *testing.T) {
+	t.Parallel()
+	type point struct{ X int }
+	for range 200 {
+		if _, err := codec.Canonical(setOf(point{1}, point{2})); err == nil || !strings.Contains(err.Error(), "sort it") {
+			t.Fatalf("got %v, want an error with the remedy", err)
+		}
+	}
+}
+
+// sortedSet counts its encodings.
+type sortedSet struct {
+	members   set[string]
+	encodings *int
+}
+
+func (s sortedSet) MarshalJSON() ([]byte, error) {
+	*s.encodings++
+	return json.Marshal(slices.Sorted(maps.Keys(s.members)))
+}
+
+func TestCanonical_ChecksTheOrderOfASortedSetOnce(t *testing.T) {
+	t.Parallel()
+	in := sortedSet{setOf("b", "a"), new(int)}
+	_, _ = codec.Canonical(in)
+
+	*in.encodings = 0
+	if form, err := codec.Canonical(in); string(form) != `["a","b"]` || *in.encodings != 2 {
+		t.Errorf("got %s and %v after %d encodings, want the list after two", form, err, *in.encodings)
+	}
+}
