@@ -312,7 +312,7 @@ func (s *tokenShop) open(options string) *tab {
 
 	p := openTab(s.t, server.URL)
 	p.run(`const { Client, MemoryJournal, classify } = await import('/retryproof.js')
-		window.order = { intent: 'pay order 42', url: '/payments', body: { cents: 3000 } }
+		window.order = { caller: '', intent: 'pay order 42', url: '/payments', body: { cents: 3000 } }
 		window.nextToken = async () => (await fetch('/tokens', { method: 'POST' })).text()
 		window.client = new Client({
 			journal: new MemoryJournal(),
