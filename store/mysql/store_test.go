@@ -58,8 +58,27 @@ func TestTransact_Conformance(t *testing.T) {
 func TestRequests_Conformance(t *testing.T) {
 	t.Parallel()
 	txtest.RunRequests[*sql.Tx](t, func(t *testing.T) txtest.Fixture {
-		return newFixture(t, connect(t, installed(t, txtest.Events.Schema)))
+		s := newStore(t, connect(t, newDSN(t)), mysql.Config{
+			Features: []store.Feature{store.FeatureOperations},
+			Tables:   []*store.Schema{txtest.Events.Schema},
+		})
+		return txtest.FromSQL(s, s.Pool())
 	})
+}
+
+func TestPool_TakesNoCommentOrLiteralForAStrayWrite(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t, connect(t, installed(t, txtest.Events.Schema)))
+	must(t, fx.Run(t, func(context.Context, txtest.Tx) error {
+		for _, query := range []string{
+			"SELECT count(*) FROM orders # open; newest first",
+			"# open orders\nSELECT count(*) FROM orders",
+			`SELECT count(*) FROM orders WHERE 'it\'s; so' <> ''`,
+		} {
+			must(t, fx.Each(context.Background(), query, func(int) error { return nil }))
+		}
+		return nil
+	}))
 }
 
 func TestClient_RunsOperationsAndSubscriptions(t *testing.T) {

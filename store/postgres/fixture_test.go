@@ -227,6 +227,13 @@ func fixtureOf(s *postgres.Store) txtest.Fixture {
 			}
 			return wrap(tx), nil
 		},
+		BeginReadOnly: func(ctx context.Context) (txtest.Tx, error) {
+			tx, err := s.Pool().BeginTx(ctx, pgx.TxOptions{AccessMode: pgx.ReadOnly})
+			if err != nil {
+				return txtest.Tx{}, err
+			}
+			return wrap(tx), nil
+		},
 		Each: func(ctx context.Context, query string, f func(int) error) error {
 			var n int
 			rows, _ := s.Pool().Query(ctx, query)

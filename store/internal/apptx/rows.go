@@ -70,7 +70,8 @@ func (s *Scope) Update(ctx context.Context, op store.Op) error {
 		op.Now = s.tx.Now
 	}
 
-	return s.locked(ctx, func(ctx context.Context, t *transaction) error {
+	return s.use(ctx, func(ctx context.Context, t *transaction) error {
+		defer t.noteUpdate(s)
 		return t.asStoreRole(ctx, func() error {
 			maySkipLocks := op.LockOnWrite
 			return store.Run(ctx, t.Instance, op, func(context.Context) (store.Session, error) {

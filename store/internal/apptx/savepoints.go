@@ -41,6 +41,13 @@ func (m *marks) release(name string) {
 	}
 }
 
+// keepSince exempts the marks so far from a rollback to the savepoint.
+func (m *marks) keepSince(name string) {
+	if i, found := m.find(name); found {
+		m.open[i].firstMark = len(m.undone)
+	}
+}
+
 // rollBackTo undoes the marks since the savepoint, which itself stays open.
 func (m *marks) rollBackTo(name string) {
 	i, found := m.find(name)

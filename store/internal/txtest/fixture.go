@@ -41,6 +41,8 @@ type Fixture struct {
 	Each  func(ctx context.Context, query string, f func(int) error) error
 	Begin func(ctx context.Context, serializable bool) (Tx, error)
 
+	BeginReadOnly func(ctx context.Context) (Tx, error)
+
 	// ImmediateConstraints is set for a database that does not support DEFERRABLE constraints.
 	ImmediateConstraints bool
 
@@ -72,6 +74,10 @@ func FromSQL(db store.Transactor[*sql.Tx], pool *sql.DB) Fixture {
 				opts.Isolation = sql.LevelSerializable
 			}
 			tx, err := pool.BeginTx(ctx, &opts)
+			return wrap(tx), err
+		},
+		BeginReadOnly: func(ctx context.Context) (Tx, error) {
+			tx, err := pool.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 			return wrap(tx), err
 		},
 		Each: func(ctx context.Context, query string, f func(int) error) error {
