@@ -8,6 +8,7 @@ import (
 	"database/sql"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -94,32 +95,31 @@ func TestSnapshot_UnderThreeReplicasOnMySQL(t *testing.T) {
 	restoreUnderReplicas(t, open, snapshot, restore)
 }
 
-// restoreUnderReplicas restores a snapshot in which 20 payouts, and 20 jobs that each make one, have yet to run.
+// restoreUnderReplicas restores a snapshot in which 20 payouts have yet to run, and so have 20 jobs that each
+// make one, and 20 that each start one.
 func restoreUnderReplicas[Tx any](t *testing.T, open func() store.Transactor[Tx], snapshot, restore func()) {
-	direct := newFleet(t, open, "direct")
+	direct, byDo, byStart := newFleet(t, open, "direct"), newFleet(t, open, "do"), newFleet(t, open, "start")
+	fleets := []*fleet[Tx]{direct, byDo, byStart}
 	direct.start(20)
-	byJobs := newFleet(t, open, "jobs")
-	must(t, byJobs.client.Transact(t.Context(), func(ctx context.Context, tx Tx) error {
-		for n := range 20 {
-			if _, err := byJobs.settlement.Start(ctx, tx, n); err != nil {
-				return err
-			}
-		}
-		return nil
-	}))
+	byDo.startJobs(false)
+	byStart.startJobs(true)
 
 	lineage := core.Lineage(open())
 	snapshot()
-	for _, f := range []*fleet[Tx]{direct, byJobs} {
+	for _, f := range fleets {
 		f.workInTurns()
 		f.wantCalls("before the restore")
+		f.keepBusy()
 	}
 
 	restore()
 	if got := core.Lineage(open()); got != lineage {
 		t.Fatalf("the lineage has changed from %q to %q, so the driver could report the restore", lineage, got)
 	}
-	for _, f := range []*fleet[Tx]{direct, byJobs} {
+	for _, f := range fleets {
+		for _, f.client = range slices.Repeat(f.replicas, 4) { // before any replica polls for a loss
+			f.turn()
+		}
 		f.workInTurns()
 		f.wantCalls("after the restore")
 
@@ -135,16 +135,31 @@ func restoreUnderReplicas[Tx any](t *testing.T, open func() store.Transactor[Tx]
 type fleet[Tx any] struct {
 	*payer[Tx]
 	replicas   []*retryproof.Client[Tx]
-	settlement *retryproof.Job[Tx, int]
+	settlement *retryproof.Job[Tx, settlement]
+}
+
+// settlement is the input of a job that makes or starts one payout.
+type settlement struct {
+	N       int // negative if there is nothing to pay
+	ByStart bool
 }
 
 func newFleet[Tx any](t *testing.T, open func() store.Transactor[Tx], service string) *fleet[Tx] {
 	f := &fleet[Tx]{payer: newPayer(t, open, payerConfig{service: service})}
 	for range 3 {
 		f.startProcess(open())
-		payout := f.payout
-		settle := func(ctx context.Context, n int) error {
-			return errOf(payout.Do(ctx, retrytype.Scope{Key: retrytype.Key(strconv.Itoa(n))}, n))
+		client, payout := f.client, f.payout
+		settle := func(ctx context.Context, in settlement) error {
+			if in.N < 0 {
+				return nil
+			}
+			scope := retrytype.Scope{Key: retrytype.Key(strconv.Itoa(in.N))}
+			if !in.ByStart {
+				return errOf(payout.Do(ctx, scope, in.N))
+			}
+			return client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+				return errOf(payout.Start(ctx, tx, scope, in.N))
+			})
 		}
 
 		var err error
@@ -154,6 +169,27 @@ func newFleet[Tx any](t *testing.T, open func() store.Transactor[Tx], service st
 		f.turn()
 	}
 	return f
+}
+
+func (f *fleet[Tx]) startJobs(byStart bool) {
+	must(f.t, f.client.Transact(f.t.Context(), func(ctx context.Context, tx Tx) error {
+		for n := range 20 {
+			if _, err := f.settlement.Start(ctx, tx, settlement{n, byStart}); err != nil {
+				return err
+			}
+		}
+		return nil
+	}))
+}
+
+// keepBusy gives each replica a job, so that each has just read the state of the database.
+func (f *fleet[Tx]) keepBusy() {
+	for _, f.client = range f.replicas {
+		must(f.t, f.replicas[0].Transact(f.t.Context(), func(ctx context.Context, tx Tx) error {
+			return errOf(f.settlement.Start(ctx, tx, settlement{N: -1}))
+		}))
+		f.turn()
+	}
 }
 
 // workInTurns lets each replica work for a few minutes. They begin with a different one each time, so that a
