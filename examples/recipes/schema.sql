@@ -26,3 +26,26 @@ CREATE TABLE exports (id text PRIMARY KEY, job text NOT NULL DEFAULT '');
 
 -- gorm.go
 CREATE TABLE users (email text NOT NULL);
+
+-- agent.go
+CREATE TABLE agent_runs (
+  account text,
+  id      text,
+  step    integer NOT NULL DEFAULT 0,
+  stopped boolean NOT NULL DEFAULT false,
+  PRIMARY KEY (account, id)
+);
+
+-- turns.go
+CREATE TABLE turn_counters (account text PRIMARY KEY, last bigint NOT NULL);
+CREATE TABLE turns (
+  account  text,
+  request  text,
+  position bigint NOT NULL,
+  running  boolean NOT NULL DEFAULT false,
+  PRIMARY KEY (account, request)
+);
+CREATE INDEX turns_order ON turns (account, position);
+
+-- approval.go
+CREATE TABLE approvals (request text PRIMARY KEY, approver text NOT NULL);
