@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,6 +40,7 @@ type modelCall struct {
 type modelClient struct {
 	*retryproof.Client[pgx.Tx]
 	chat, batch *retryproof.Job[pgx.Tx, modelCall]
+	kinds       []*retryproof.Job[pgx.Tx, modelCall] // instead of those two, in a fleet
 }
 
 func openModelClient(t *trial) (*modelClient, error) {
@@ -79,22 +81,33 @@ func callModel(ctx context.Context, call modelCall) error {
 	return response.Body.Close()
 }
 
-// model is the provider. Each call takes one second, unless its caller dies.
+// model is the provider. Each call takes the same time, unless its caller dies.
 type model struct {
 	url       string
+	takes     time.Duration
+	calls     atomic.Int64
 	chatBegan chan time.Time // gets the start of each call to /timed
 
 	mu            sync.Mutex
 	running, most int
 }
 
+func (t *trial) serveModel(takes time.Duration) *model {
+	m := &model{takes: takes, chatBegan: make(chan time.Time, 1)}
+	server := httptest.NewServer(m)
+	t.cleanup(server.Close)
+	m.url = server.URL
+	return m
+}
+
 func (m *model) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/timed" {
 		m.chatBegan <- time.Now()
 	}
+	m.calls.Add(1)
 	m.add(1)
 	defer m.add(-1)
-	_ = clock.System().Sleep(r.Context(), time.Second)
+	_ = clock.System().Sleep(r.Context(), m.takes)
 }
 
 // add changes the number of calls in progress. It returns that number, and the highest so far.
@@ -115,23 +128,23 @@ type limitTrial struct {
 }
 
 func newLimitTrial(t *trial) (*limitTrial, error) {
-	l := &limitTrial{trial: t, model: &model{chatBegan: make(chan time.Time, 1)}}
-	server := httptest.NewServer(l.model)
-	t.cleanup(server.Close)
-	l.model.url = server.URL
-
-	var err error
-	if l.web, err = openModelClient(t); err != nil {
+	web, err := openModelClient(t)
+	if err != nil {
 		return nil, err
 	}
-	for range modelWorkers {
-		worker, err := t.startWorker("model")
+	l := &limitTrial{trial: t, model: t.serveModel(time.Second), web: web}
+	return l, l.startWorkers("model", modelWorkers)
+}
+
+func (l *limitTrial) startWorkers(kind string, n int) error {
+	for range n {
+		worker, err := l.startWorker(kind)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		l.workers = append(l.workers, worker)
 	}
-	return l, t.sleep(3 * warmUp)
+	return l.sleep(3 * warmUp)
 }
 
 func (l *limitTrial) start(job *retryproof.Job[pgx.Tx, modelCall], path string, n int) error {

@@ -30,6 +30,7 @@ var workerKinds = map[string]workerFunc{
 	"retryproof": pickupWorker(openPickup),
 	"poll-only":  pickupWorker(openPollOnlyPickup),
 	"model":      modelWorker,
+	"fleet":      fleetWorker,
 }
 
 func TestMain(m *testing.M) {
