@@ -1,11 +1,10 @@
 package sqlite
 
 import (
-	"runtime"
-	"strings"
 	"sync"
 	"sync/atomic"
 
+	"github.com/retryproof/retryproof/internal/goroutine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
@@ -19,7 +18,7 @@ type reentryGuard struct {
 
 // enter marks the calling goroutine as inside a transaction until end is called.
 func (t *reentryGuard) enter() (end func()) {
-	id := goroutineID()
+	id := goroutine.ID()
 	t.inside.Store(id, true)
 	t.count.Add(1)
 	return func() {
@@ -33,19 +32,11 @@ func (t *reentryGuard) check() error {
 	if t.count.Load() == 0 {
 		return nil
 	}
-	if _, ok := t.inside.Load(goroutineID()); !ok {
+	if _, ok := t.inside.Load(goroutine.ID()); !ok {
 		return nil
 	}
 	return sqltable.Reject(retrytype.CodeInvalid,
 		"sqlite: calling the store inside its own transaction would deadlock",
 		"inside a transaction, use that transaction or its context; otherwise call the store before or after it",
 	)
-}
-
-// goroutineID returns the current goroutine's ID, parsed from its stack trace. [reentryGuard] uses
-// it instead of a context value, which would miss the usual mistake: passing the wrong context.
-func goroutineID() string {
-	var text [32]byte // "goroutine 18 [running]:"
-	id, _, _ := strings.Cut(strings.TrimPrefix(string(text[:runtime.Stack(text[:], false)]), "goroutine "), " ")
-	return id
 }
