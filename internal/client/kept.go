@@ -157,9 +157,16 @@ func (c *Client) expireKept(ctx context.Context, topic string) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
+	local := c.localQueue(topic) // a release may have removed the topic
+	for _, t := range c.definedTopics() {
+		if t.name == topic {
+			local = t.local
+		}
+	}
+
 	// The time limit keeps this from delaying the renewal of subscriptions. The next pass continues.
 	until := c.config.Clock.Now().Add(c.config.Timeout / 2)
-	for local := c.localQueue(topic); c.config.Clock.Now().Before(until); {
+	for c.config.Clock.Now().Before(until) {
 		more, err := local.ExpireKept(ctx)
 		if err != nil || !more {
 			return err

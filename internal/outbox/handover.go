@@ -44,7 +44,7 @@ func (q *Queue) noteNewcomers(tx *store.Tx, seen Subscriptions, names []string) 
 	for _, name := range added {
 		c.Newcomers[name] = &newcomer{RegisteredAt: q.Clock.Now()}
 	}
-	return q.putJSON(tx, 0, c)
+	return q.putCatalog(tx, c)
 }
 
 // owes reports whether the named subscription, if it wants e, can get it only from the pack p.
@@ -87,6 +87,9 @@ func (c *catalog) inOrder(name string, types Types, p *pack, now time.Time) bool
 	}
 
 	// The broker may replay an earlier event afterwards. That is harmless only if it is a duplicate.
+	if len(c.Types) >= maxTypes {
+		return false // a type may have been unknown for a while, with none of its events kept
+	}
 	for typeName, t := range c.Types { // order: any match gives the same result
 		keptInFull := t.keeps(now) && !p.Wanted.hasEscaped(typeName)
 		if types.hasEscaped(typeName) && !keptInFull {
@@ -187,7 +190,7 @@ func (h *Handover) decide(tx *store.Tx, now time.Time) (Handed, error) {
 		if n != nil {
 			n.Started = true
 		}
-		return Handed{}, q.putJSON(tx, 0, c)
+		return Handed{}, q.putCatalog(tx, c)
 	}
 
 	p, err := q.getPack(tx, number)
@@ -205,7 +208,7 @@ func (h *Handover) decide(tx *store.Tx, now time.Time) (Handed, error) {
 			t.take(name, number)
 		}
 	}
-	return handed, q.putJSON(tx, 0, c)
+	return handed, q.putCatalog(tx, c)
 }
 
 // nextPack returns the number of the first pack that may have an event for the subscription, or zero.
@@ -320,6 +323,7 @@ func restoreOriginal(d *queue.Delivery, row *Row) {
 
 // HasGroup reports whether the named subscription has a queued message of a broker's ordering group.
 func (q *Queue) HasGroup(ctx context.Context, name, group string) (bool, error) {
-	rows, err := queued.Rows(ctx, q.DB, firstQueued(name, core.StorableGroup(group)))
+	first := store.List{Prefix: prefixOf(name, core.StorableGroup(group)), Limit: 1, MaxBlob: 1}
+	rows, err := queued.Rows(ctx, q.DB, first)
 	return len(rows) > 0, err
 }

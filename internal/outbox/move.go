@@ -33,9 +33,7 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 			if err := q.checkMove(ctx, seen); err != nil {
 				return err
 			}
-			for _, row := range q.takeOut(tx, part, deliveries, seen, k) {
-				q.enqueue(tx, row, &wake)
-			}
+			q.transfer(tx, part, deliveries, seen, k, &wake)
 			return nil
 		})
 	})
@@ -63,18 +61,19 @@ func (q *Queue) checkMove(ctx context.Context, seen Subscriptions) error {
 	return nil
 }
 
-// takeOut deletes rows from the outbox, and keeps those that a later subscriber may want. It returns the
-// messages that the caller must insert. deliveries[i] is the event of rows[i].
-func (q *Queue) takeOut(tx *store.Tx, rows []Row, deliveries []queue.Delivery, seen Subscriptions, k *keeping) []*Row {
+// transfer deletes rows from the outbox, inserts their messages, and keeps those that a later subscriber may
+// want. deliveries[i] is the event of rows[i].
+func (q *Queue) transfer(
+	tx *store.Tx, rows []Row, deliveries []queue.Delivery, seen Subscriptions, k *keeping, wake *worker.Signals,
+) {
 	names := seen.Names()
-	messages := make([]*Row, 0, len(rows))
 	for i, d := range deliveries {
 		events.Drop(tx, rows[i].key()...)
 
 		var recipients []string
 		for _, name := range names {
 			if wanted(seen[name], d.Type, rows[i].publishedAt()) {
-				messages = append(messages, q.queuedRow(tx, name, d))
+				q.enqueue(tx, q.queuedRow(tx, name, d), wake)
 				recipients = append(recipients, name)
 			}
 		}
@@ -85,7 +84,6 @@ func (q *Queue) takeOut(tx *store.Tx, rows []Row, deliveries []queue.Delivery, s
 			k.keep(d, recipients)
 		}
 	}
-	return messages
 }
 
 // enqueue inserts a message, and adds the signal of its subscription to wake.

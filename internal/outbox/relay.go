@@ -29,6 +29,7 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/failing"
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
@@ -84,7 +85,8 @@ type Relay struct {
 	config  Config
 	token   string
 
-	lacksLists atomic.Bool // the driver ignores store.Op.Lists
+	lacksLists  atomic.Bool // the driver ignores store.Op.Lists
+	fallbackLog failing.Log
 
 	mu     sync.Mutex
 	claims int // counts attempts to lease a batch of events, to give each a unique lease token

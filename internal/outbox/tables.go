@@ -69,11 +69,6 @@ func prefixOf(owner, group string) []store.Value {
 	return []store.Value{store.S(owner), store.N(slotOf(group)), store.S(group)}
 }
 
-// firstQueued returns the query for a subscription's first message of an ordering group, without its body.
-func firstQueued(name, group string) store.List {
-	return store.List{Table: queued.Schema, Prefix: prefixOf(name, group), Limit: 1, MaxBlob: 1}
-}
-
 func newRow(tx *store.Tx, owner string, e core.Event) *Row {
 	return &Row{Event: e, Owner: owner, Slot: slotOf(e.Group), Seq: tx.Stamp(), size: len(e.Body)}
 }

@@ -49,12 +49,12 @@ func TestPickup_ShutdownDuringTheLeaseDelaysNothing(t *testing.T) {
 		running.Go(func() { old.Must(old.Client.Run(ctx)) })
 		p.Pass(20 * time.Second)
 
-		p.Must(p.PublishInTx(nil, retryproof.Event{ID: "event-a", Type: "paid"}))
+		p.publish("a", "order-1")
 		running.Wait()
 		p.wantHandled()
 
 		p.worker().Background()
 		p.Pass(5 * time.Second) // much less than the visibility timeout
-		apptest.Equal(t, "handled events", len(p.handled), 1)
+		p.wantHandled("a#1")
 	})
 }
