@@ -4,6 +4,7 @@ package postgres
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"math"
 	"slices"
@@ -11,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sweep"
 )
@@ -25,6 +28,9 @@ const (
 	maxUnsentHints  = 3000
 )
 
+// hintRetryPause is the time between two tries to send hints, or to open the listening connection.
+var hintRetryPause = backoff.Doubling{Min: 100 * time.Millisecond, Max: 5 * time.Second}
+
 var _ store.Hinter = (*Store)(nil)
 
 // hintSender holds the hints that wait for the next statement.
@@ -34,6 +40,29 @@ type hintSender struct {
 
 	mu     sync.Mutex
 	unsent map[string]struct{}
+}
+
+// serveHints sends the waiting hints until ctx ends. A database that keeps rejecting them gets ever fewer tries.
+func (d *database) serveHints(ctx context.Context) {
+	failures := 0
+	d.hints.send.Serve(ctx, hintPause, func() {
+		sent, err := d.sendHints()
+		if sent {
+			failures = 0
+		}
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+
+		failures++
+		level := slog.LevelDebug
+		if failures == 1 {
+			level = slog.LevelWarn
+		}
+		d.config.Logger.Log(ctx, level, "postgres: cannot notify other processes, so their polls find the work; "+
+			"if the database does not allow NOTIFY, set Config.PollOnly", "error", redactError(err))
+		_ = clock.System().Sleep(ctx, hintRetryPause.After(failures))
+	})
 }
 
 // SendHint implements [store.Hinter] with NOTIFY, unless [Config.PollOnly] is set.
@@ -70,13 +99,13 @@ func (h *hintSender) takePayloads() (payloads []string) {
 
 // sendHints sends the waiting hints in one transaction. It drops them if that fails, as it does while a
 // stalled listener keeps the server's queue full. Polls find the work in any case.
-func (d *database) sendHints() {
+func (d *database) sendHints() (sent bool, _ error) {
 	d.hints.sending.Lock()
 	defer d.hints.sending.Unlock()
 
 	payloads := d.hints.takePayloads()
 	if len(payloads) == 0 {
-		return
+		return false, nil
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), d.pingTimeout())
@@ -87,10 +116,7 @@ func (d *database) sendHints() {
 	if err != nil && ctx.Err() == nil {
 		err = d.notify(ctx, payloads)
 	}
-	if err != nil {
-		d.config.Logger.Debug("postgres: cannot notify other processes; their polls will find the work",
-			"error", redactError(err))
-	}
+	return err == nil, err
 }
 
 func (d *database) notify(ctx context.Context, payloads []string) error {
