@@ -31,7 +31,7 @@ func (r *Runner) callInBackground(ctx context.Context, rec *engine.Record, repea
 		return r.call(ctx, rec, repeat)
 	}
 
-	ctx, done := r.watchForStop(ctx, rec.ID)
+	ctx, done := r.watchForStop(ctx, targetOf(rec.ID, rec.Input))
 	defer done()
 
 	f, err := r.call(ctx, rec, repeat)
@@ -41,9 +41,9 @@ func (r *Runner) callInBackground(ctx context.Context, rec *engine.Record, repea
 	return f, err
 }
 
-// watchForStop returns the context for a call of the record id, which ends with the cause engine.ErrStopped
+// watchForStop returns the context for a call of the record t, which ends with the cause engine.ErrStopped
 // if the work is stopped before done is called.
-func (r *Runner) watchForStop(ctx context.Context, id retrytype.ID) (_ context.Context, done func()) {
+func (r *Runner) watchForStop(ctx context.Context, t target) (_ context.Context, done func()) {
 	clock := r.client.config.Clock
 
 	// A simulated clock sees only the cancellation of its own contexts, which cannot have a cause.
@@ -51,7 +51,7 @@ func (r *Runner) watchForStop(ctx context.Context, id retrytype.ID) (_ context.C
 	ctx, cancel := clock.WithTimeout(ctx, math.MaxInt64)
 
 	stopWatching := worker.After(clock, 0, func(running context.Context) {
-		if r.client.waiters.awaitStop(running, id) {
+		if r.client.waiters.awaitStop(running, t) {
 			setCause(engine.ErrStopped)
 			cancel()
 		}
@@ -64,9 +64,9 @@ func (r *Runner) watchForStop(ctx context.Context, id retrytype.ID) (_ context.C
 	}
 }
 
-// awaitStop reports whether the record id is stopped before running ends.
-func (ws *waiters) awaitStop(running context.Context, id retrytype.ID) bool {
-	w := ws.add(running, id, (*engine.Record).Stopped)
+// awaitStop reports whether the record t is stopped before running ends.
+func (ws *waiters) awaitStop(running context.Context, t target) bool {
+	w := ws.add(running, t, (*engine.Record).Stopped)
 	defer func() { ws.remove(w) }()
 
 	// Few calls are stopped, so they get no more polls than a long wait does.
@@ -78,10 +78,10 @@ func (ws *waiters) awaitStop(running context.Context, id retrytype.ID) bool {
 
 		// Register again before the read, so that a stop right after it is not missed.
 		woken := w
-		w = ws.add(running, id, w.awaits)
+		w = ws.add(running, t, w.awaits)
 		ws.remove(woken)
 
-		records, err := ws.read([]retrytype.ID{id})
+		records, err := ws.read(batch{ids: []retrytype.ID{t.id}, large: t.large})
 		if err == nil && records[0] != nil && records[0].Stopped() {
 			return true
 		}

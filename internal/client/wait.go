@@ -44,31 +44,45 @@ func (r *Runner) locateAndAwait(ctx context.Context, ref retrytype.ID) (*engine.
 		return nil, err
 	}
 
-	// The deadline of ctx is that of the whole wait, which may be hours away.
-	config := &r.client.config
-	read := func(ctx context.Context) (*engine.Record, error) {
-		ctx, cancel := config.Clock.WithTimeout(ctx, config.Timeout)
-		defer cancel()
-
-		rec, err := r.locate(ctx, ref)
-		if err != nil && retrytype.CodeOf(err) != retrytype.CodeNotFound {
-			return nil, engine.DatabaseFailed(err)
-		}
-		return rec, err
-	}
-
-	rec, err := read(ctx)
+	rec, err := r.readOnce(ctx, func(ctx context.Context) (*engine.Record, error) { return r.locate(ctx, ref) })
 	if err != nil || rec.State.Final() {
 		return rec, err
 	}
-	ref = rec.ID // hints name the record itself, and not the request in which it was started
-	return r.await(ctx, rec.ID, read)
+
+	t := targetOf(rec.ID, rec.Input) // hints name the record itself, and not the request in which it was started
+	records := r.polled(t)
+	find := func(ctx context.Context) (*engine.Record, error) { return records.Find(ctx, t.id) }
+	return r.await(ctx, t, func(ctx context.Context) (*engine.Record, error) { return r.readOnce(ctx, find) })
 }
 
-// await returns the record id once it is final. It calls read at first, and whenever the record may have
+// readOnce makes one read of a wait, which fails if there is no record.
+func (r *Runner) readOnce(ctx context.Context, read func(context.Context) (*engine.Record, error)) (*engine.Record, error) {
+	// The deadline of ctx is that of the whole wait, which may be hours away.
+	config := &r.client.config
+	ctx, cancel := config.Clock.WithTimeout(ctx, config.Timeout)
+	defer cancel()
+
+	rec, err := read(ctx)
+	switch {
+	case err != nil && retrytype.CodeOf(err) != retrytype.CodeNotFound:
+		return nil, engine.DatabaseFailed(err)
+	case rec == nil:
+		return nil, engine.ErrNotFound
+	}
+	return rec, nil
+}
+
+// polled returns the records through which a wait reads t. They may omit its input.
+func (r *Runner) polled(t target) *engine.Records {
+	records := r.records
+	records.DB = engine.ForPolls(records.DB, t.large)
+	return &records
+}
+
+// await returns the record t once it is final. It calls read at first, and whenever the record may have
 // changed. read returns nil if it has only just stored the record.
 func (r *Runner) await(
-	ctx context.Context, id retrytype.ID, read func(context.Context) (*engine.Record, error),
+	ctx context.Context, t target, read func(context.Context) (*engine.Record, error),
 ) (*engine.Record, error) {
 	c := r.client
 
@@ -86,7 +100,7 @@ func (r *Runner) await(
 		}
 
 		// The ID leads from another engine's failed step to the log and the console, which have the reason.
-		message := "operation " + string(id) + " has not ended yet"
+		message := "operation " + string(t.id) + " has not ended yet"
 		return notEnded(retrytype.CodeInProgress, message, hint, c.withoutFailure(cause))
 	}
 
@@ -97,7 +111,7 @@ func (r *Runner) await(
 		}
 
 		// Register before the read, so that an end right after it is not missed.
-		w := c.waiters.add(ctx, id, hasChanged)
+		w := c.waiters.add(ctx, t, hasChanged)
 		defer c.waiters.remove(w)
 
 		rec, err := read(ctx)

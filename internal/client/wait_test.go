@@ -3,7 +3,9 @@ package client_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -168,5 +170,62 @@ func TestEnsure_HintNamesWhatTheWorkWaitsFor(t *testing.T) {
 			apptest.Equal(a, "names Run", strings.Contains(hint, "Client.Run"), false)
 			apptest.Equal(a, "names an operator", strings.Contains(hint, "operator"), true)
 		}
+	})
+}
+
+// inputReads counts the large values that reads outside of updates return. Like the SQL drivers, its lists
+// leave out what they may.
+type inputReads struct {
+	*apptest.FaultyDB
+	count *atomic.Int64
+}
+
+func (db inputReads) note(rows []store.Row) {
+	for _, row := range rows {
+		if slices.ContainsFunc(row, func(v store.Value) bool { return len(v.Text) > 50_000 }) {
+			db.count.Add(1)
+		}
+	}
+}
+
+func (db inputReads) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	rows, err := db.FaultyDB.Read(ctx, keys...)
+	db.note(rows)
+	return rows, err
+}
+
+func (db inputReads) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	rows, err := db.FaultyDB.List(ctx, l)
+	if l.Omit != "input" && l.MaxBlob == 0 {
+		db.note(rows)
+	}
+	return rows, err
+}
+
+func TestEnsure_PollsAndStopsWithoutALargeInput(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(a *apptest.App) {
+		var reads atomic.Int64
+		process := func() *renderer {
+			app := a.Replica(apptest.SystemClock)
+			var err error
+			app.Client, err = retryproof.New(inputReads{app.Database, &reads}, app.Config())
+			a.Must(err)
+			return newRenderer(app, renderUntilCanceled)
+		}
+		web, worker := process(), process()
+		worker.Background()
+
+		ended := make(chan error)
+		go func() {
+			ended <- apptest.ErrOf(web.op.Ensure(a.Context(), scopeOf("k"), strings.Repeat("cat ", 25_000)))
+		}()
+		a.Pass(10 * time.Second)
+		apptest.Equal(a, "reads of the input", reads.Load(), 0)
+
+		web.giveUp("k")
+		stoppedAt := time.Now()
+		apptest.Equal(a, "failure", failureCodeOf(<-ended), "stopped")
+		a.AtMost("seconds until the end", int64(time.Since(stoppedAt).Seconds()), 4)
 	})
 }

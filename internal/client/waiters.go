@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -16,6 +15,7 @@ const (
 	pollTick      = 100 * time.Millisecond
 	maxPollStride = 16  // in ticks
 	pollBatch     = 100 // DynamoDB reads at most this many items together
+	largeBatch    = 10  // each of these takes a query, and they share one timeout
 
 	// longWait is the number of ticks after which a wait is polled at maxPollStride.
 	longWait = 4 * maxPollStride
@@ -36,9 +36,17 @@ type waiters struct {
 	stopHints   func() // nil unless hints are received
 }
 
+// A target is a record to wait for.
+type target struct {
+	id    retrytype.ID
+	large bool // see [engine.IsLarge]
+}
+
+func targetOf(id retrytype.ID, input []byte) target { return target{id, engine.IsLarge(input)} }
+
 // waiter is one wait for one record.
 type waiter struct {
-	id    retrytype.ID
+	target
 	token string
 	woken context.Context
 	wake  context.CancelFunc
@@ -53,8 +61,8 @@ type waiter struct {
 }
 
 // add registers a waiter, which the end of ctx wakes too. The caller must remove it.
-func (ws *waiters) add(ctx context.Context, id retrytype.ID, awaits func(*engine.Record) bool) *waiter {
-	w := &waiter{id: id, token: tokenOf(id), awaits: awaits}
+func (ws *waiters) add(ctx context.Context, t target, awaits func(*engine.Record) bool) *waiter {
+	w := &waiter{target: t, token: tokenOf(t.id), awaits: awaits}
 	w.woken, w.wake = worker.WithCancel(ctx, ws.client.config.Clock)
 
 	ws.mu.Lock()
@@ -116,7 +124,7 @@ func (ws *waiters) wait(w *waiter, waited int) int {
 func (ws *waiters) receive(kind hintKind, token string) {
 	switch kind {
 	case hintsMissed:
-		ws.client.config.Clock.Go(func() { ws.check(context.Background(), ws.allIDs()) })
+		ws.client.config.Clock.Go(func() { ws.check(context.Background(), ws.allBatches()) })
 
 	case hintRecord, hintEarlyRecord:
 		ws.mu.Lock()
@@ -136,18 +144,18 @@ func (ws *waiters) wake(id retrytype.ID) { ws.receive(hintRecord, tokenOf(id)) }
 func (ws *waiters) poll(ctx context.Context) { ws.check(ctx, ws.nextTick()) }
 
 // check reads records, and wakes the waiters of those that have ended, gone or changed as they await.
-func (ws *waiters) check(ctx context.Context, all []retrytype.ID) {
-	for ids := range slices.Chunk(all, pollBatch) {
+func (ws *waiters) check(ctx context.Context, batches []batch) {
+	for _, b := range batches {
 		if ctx.Err() != nil {
 			return
 		}
 
-		records, err := ws.read(ids)
+		records, err := ws.read(b)
 		if err != nil {
-			ws.wakeAfterError(ids)
+			ws.wakeAfterError(b)
 			continue
 		}
-		for i, id := range ids {
+		for i, id := range b.ids {
 			ws.wakeIfChanged(id, records[i])
 		}
 	}
@@ -172,9 +180,10 @@ func (ws *waiters) wakeIfChanged(id retrytype.ID, rec *engine.Record) {
 //
 // If even one record cannot be read, the database is probably down, and more reads would only add to
 // its load. Then only that record's waiters are woken. They report the outage, and the others wait on.
-func (ws *waiters) wakeAfterError(ids []retrytype.ID) {
+func (ws *waiters) wakeAfterError(b batch) {
+	ids := b.ids
 	if len(ids) > 1 {
-		if _, err := ws.read(ids[:1]); err != nil {
+		if _, err := ws.read(batch{ids: ids[:1], large: b.large}); err != nil {
 			ids = ids[:1]
 		}
 	}
@@ -184,37 +193,56 @@ func (ws *waiters) wakeAfterError(ids []retrytype.ID) {
 }
 
 // read is not canceled when the poller stops, because a driver closes the connection of a canceled query.
-func (ws *waiters) read(ids []retrytype.ID) ([]*engine.Record, error) {
+func (ws *waiters) read(b batch) ([]*engine.Record, error) {
 	ctx, cancel := ws.client.bound(context.Background())
 	defer cancel()
-	return engine.ReadRecords(ctx, ws.client.db, ids)
+	return engine.ReadRecords(ctx, engine.ForPolls(ws.client.db, b.large), b.ids)
 }
 
-// nextTick counts a tick, and returns the IDs of the records to read in it.
-func (ws *waiters) nextTick() []retrytype.ID {
+// nextTick counts a tick, and returns the records to read in it.
+func (ws *waiters) nextTick() []batch {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	ws.tick++
-	return ws.ids(func(w *waiter) bool { return w.waiting && ws.tick%ws.pollStride(ws.tick-w.since) == 0 })
+	return ws.batches(func(w *waiter) bool { return w.waiting && ws.tick%ws.pollStride(ws.tick-w.since) == 0 })
 }
 
-func (ws *waiters) allIDs() []retrytype.ID {
+func (ws *waiters) allBatches() []batch {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	return ws.ids(func(*waiter) bool { return true })
+	return ws.batches(func(*waiter) bool { return true })
 }
 
-// ids returns the sorted IDs of the records that have a selected waiter. The caller holds ws.mu.
-func (ws *waiters) ids(selected func(*waiter) bool) []retrytype.ID {
-	found := map[retrytype.ID]bool{}
+// A batch is the records of one read.
+type batch struct {
+	ids   []retrytype.ID
+	large bool
+}
+
+// batches returns the records that have a selected waiter, with the small ones first. The caller holds ws.mu.
+func (ws *waiters) batches(selected func(*waiter) bool) (all []batch) {
+	var small, large []retrytype.ID
 	for _, list := range ws.byToken { // order: the result is sorted
 		for _, w := range list {
-			if selected(w) {
-				found[w.id] = true
+			switch {
+			case !selected(w):
+			case w.large:
+				large = append(large, w.id)
+			default:
+				small = append(small, w.id)
 			}
 		}
 	}
-	return slices.Sorted(maps.Keys(found))
+	slices.Sort(small)
+	slices.Sort(large)
+
+	for ids := range slices.Chunk(slices.Compact(small), pollBatch) {
+		all = append(all, batch{ids: ids})
+	}
+	for ids := range slices.Chunk(slices.Compact(large), largeBatch) {
+		all = append(all, batch{ids: ids, large: true})
+	}
+	return all
 }
 
 func (ws *waiters) tickLength() time.Duration { return min(pollTick, ws.client.config.PollInterval) }

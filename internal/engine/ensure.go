@@ -26,6 +26,34 @@ func (e *Engine) Submit(ctx context.Context, id retrytype.ID, start func(context
 	return unavailable(err)
 }
 
+// IsLarge reports whether an input is worth leaving out of a poll, although the poll then needs a separate query.
+func IsLarge(input []byte) bool { return len(input) > 16<<10 }
+
+// ForPolls returns the view of db in which to poll records. If their inputs are large, its reads omit them.
+func ForPolls(db store.DB, large bool) store.DB {
+	if !large {
+		return db
+	}
+	return listingReads{WithoutInputs(db)}
+}
+
+// listingReads reads each row with a list, because only a list can omit a column.
+type listingReads struct{ store.DB }
+
+func (l listingReads) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	rows := make([]store.Row, len(keys))
+	for i, key := range keys {
+		listed, err := l.List(ctx, store.List{Table: key.Table, Prefix: key.Values(), Limit: 1})
+		if err != nil {
+			return nil, err
+		}
+		if len(listed) > 0 {
+			rows[i] = listed[0]
+		}
+	}
+	return rows, nil
+}
+
 // ReadRecords reads the records with the given IDs together. One that is missing, or whose key was freed, is nil.
 func ReadRecords(ctx context.Context, db store.DB, ids []retrytype.ID) ([]*Record, error) {
 	keys := make([]store.Key, len(ids))

@@ -410,3 +410,18 @@ func TestAdd_SendsNoUnusedValues(t *testing.T) {
 		}
 	}
 }
+
+func TestList_OfOneKeyQueriesOnePartitionWithoutTheOmittedColumn(t *testing.T) {
+	t.Parallel()
+	x, s := faulty(t, dynamodb.Config{})
+	due := time.UnixMicro(7).UTC()
+	check(t, putAccounts(t, s, &account{"ann", []byte("large"), due}, &account{"anna", []byte("other"), due}))
+
+	before := x.count("Query")
+	rows, err := accounts.Rows(t.Context(), s, store.List{Prefix: []store.Value{store.S("ann")}, Omit: "note", Limit: 2})
+	check(t, err)
+	equal(t, "queries", x.count("Query")-before, 1)
+	if len(rows) != 1 || rows[0].name != "ann" || rows[0].note != nil || !rows[0].due.Equal(due) {
+		t.Errorf("got %+v, want only ann, with her due time and without her note", rows)
+	}
+}

@@ -3,6 +3,8 @@ package dynamodb
 import (
 	"cmp"
 	"context"
+	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -86,6 +88,24 @@ type cursor struct {
 	from, to string
 	page     int32
 	parts    []*part
+
+	// projection and names select the attributes to fetch. They are nil for all.
+	projection *string
+	names      map[string]string
+}
+
+// omit leaves one column of t out of the items. That saves their transfer, but DynamoDB bills the whole item.
+func (c *cursor) omit(t *store.Schema, omitted string) {
+	attributes := []string{partitionKey, sortKey}
+	c.names = map[string]string{}
+	for i, column := range t.Columns {
+		if column.Name != omitted {
+			alias := "#" + strconv.Itoa(i) // a column's name may be a reserved word
+			c.names[alias] = column.Name
+			attributes = append(attributes, alias)
+		}
+	}
+	c.projection = new(strings.Join(attributes, ","))
 }
 
 // part tracks a paginated query of one DynamoDB partition: the items fetched but not yet consumed,
@@ -104,10 +124,17 @@ func (d *database) cursor(l store.List) *cursor {
 	if l.After != nil {
 		c.from = encode(l.After) + rangeEnd
 	}
+	if l.Omit != "" && l.Index == "" {
+		c.omit(l.Table, l.Omit)
+	}
 
 	// Rows are usually spread evenly. A partition with more takes additional pages.
 	c.page = int32(min(2*l.Limit/d.partitions+2, 1000))
+	isOneItem := l.Index == "" && len(l.Prefix) == l.Table.Key && !l.Table.Sums
 	for n := range d.partitions {
+		if isOneItem && n != d.partitionFor(encode(l.Prefix)) {
+			continue
+		}
 		c.parts = append(c.parts, &part{name: partition(l.Table, l.Index, n), done: c.from >= c.to})
 	}
 	return c
@@ -156,11 +183,13 @@ func (c *cursor) read(ctx context.Context, p *part) error {
 		from := cmp.Or(c.from, "\x00") // DynamoDB rejects an empty key.
 		err := c.d.retryBusy(ctx, c.d.config.ConflictTimeout, func(bool) error {
 			got, err := c.d.client.Query(ctx, &dynamodb.QueryInput{
-				TableName:              &c.d.config.Table,
-				ConsistentRead:         aws.Bool(true),
-				Limit:                  &c.page,
-				ExclusiveStartKey:      p.after,
-				KeyConditionExpression: aws.String(partitionKey + " = :p AND " + sortKey + " BETWEEN :from AND :to"),
+				TableName:                &c.d.config.Table,
+				ConsistentRead:           aws.Bool(true),
+				Limit:                    &c.page,
+				ExclusiveStartKey:        p.after,
+				KeyConditionExpression:   aws.String(partitionKey + " = :p AND " + sortKey + " BETWEEN :from AND :to"),
+				ProjectionExpression:     c.projection,
+				ExpressionAttributeNames: c.names,
 				ExpressionAttributeValues: item{
 					":p":    &types.AttributeValueMemberS{Value: p.name},
 					":from": binaryValue(from),

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 type endpoint struct {
 	t        *testing.T
 	listener net.Listener
+	received atomic.Int64 // bytes from the servers
 
 	mu     sync.Mutex
 	target string
@@ -55,12 +57,19 @@ func (e *endpoint) forward(client net.Conn) {
 	}
 	e.conns = append(e.conns, client)
 
-	pipe := func(to, from net.Conn) {
+	pipe := func(to net.Conn, from io.Reader) {
 		_, _ = io.Copy(to, from)
 		_ = to.Close()
 	}
-	go pipe(client, server)
+	go pipe(client, io.TeeReader(server, byteCounter{&e.received}))
 	go pipe(server, client)
+}
+
+type byteCounter struct{ total *atomic.Int64 }
+
+func (c byteCounter) Write(p []byte) (int, error) {
+	c.total.Add(int64(len(p)))
+	return len(p), nil
 }
 
 // moveTo breaks all connections, and sends new ones to the server with the given URL.
