@@ -91,6 +91,9 @@ func prepareCharge(ctx context.Context, tx *sql.Tx, in cardCharge) error {
 	if len(o.Unfinished) >= maxUnfinished {
 		return errTooMany
 	}
+	if err := saveFailure(ctx, tx, o.ID, noFailure); err != nil {
+		return err
+	}
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	return saveScope(ctx, tx, o.ID, attempt.Scope)

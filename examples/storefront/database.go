@@ -115,8 +115,10 @@ func (s *shop) addLink(ctx context.Context, tx *sql.Tx, o order, id, url string)
 	reuseUntil := s.now().Add(timeToReuse)
 	const insert = `INSERT INTO payments (id, order_id, status, url, reuse_until)
 		VALUES ($1, $2, 'waiting', $3, $4)`
-	_, err := tx.ExecContext(ctx, insert, id, o.ID, url, reuseUntil.Unix())
-	return err
+	if _, err := tx.ExecContext(ctx, insert, id, o.ID, url, reuseUntil.Unix()); err != nil {
+		return err
+	}
+	return saveFailure(ctx, tx, o.ID, noFailure)
 }
 
 // addPayment stores the ID of a PaymentIntent, unless it is known.
@@ -148,15 +150,47 @@ func saveFailure(ctx context.Context, tx *sql.Tx, orderID string, why failure) e
 	return err
 }
 
-// addExtraPayment stores the ID of a PaymentIntent that is to be refunded, unless it is known.
-func addExtraPayment(ctx context.Context, tx *sql.Tx, o order, intentID string) error {
+// addExtraPayment stores the ID of a PaymentIntent that is to be refunded, and reports whether it is new.
+func addExtraPayment(ctx context.Context, tx *sql.Tx, o order, intentID string) (bool, error) {
 	const insert = `INSERT INTO extra_payments (order_id, intent_id) VALUES ($1, $2) ON CONFLICT DO NOTHING`
-	_, err := tx.ExecContext(ctx, insert, o.ID, intentID)
+	result, err := tx.ExecContext(ctx, insert, o.ID, intentID)
+	if err != nil {
+		return false, err
+	}
+	inserted, err := result.RowsAffected()
+	return inserted > 0, err
+}
+
+func saveRefundState(ctx context.Context, db *sql.DB, intentID, state string) error {
+	const upsert = `INSERT INTO refund_states (intent_id, state) VALUES ($1, $2)
+		ON CONFLICT (intent_id) DO UPDATE SET state = excluded.state`
+	_, err := db.ExecContext(ctx, upsert, intentID, state)
 	return err
 }
 
-func readExtraPayments(ctx context.Context, db querier, o order) ([]string, error) {
-	return readIDs(ctx, db, `SELECT intent_id FROM extra_payments WHERE order_id = $1 ORDER BY intent_id`, o.ID)
+func readExtraPayments(ctx context.Context, db querier, o order) ([]extraPayment, error) {
+	// An open order has none. If it has ended since it was read, the next read finds them.
+	extras := []extraPayment{}
+	if o.State == orderOpen {
+		return extras, nil
+	}
+
+	const query = `SELECT intent_id, coalesce(state, 'pending')
+		FROM extra_payments LEFT JOIN refund_states USING (intent_id) WHERE order_id = $1 ORDER BY intent_id`
+	rows, err := db.QueryContext(ctx, query, o.ID)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = rows.Close() }()
+
+	for rows.Next() {
+		var p extraPayment
+		if err := rows.Scan(&p.ID, &p.Refund); err != nil {
+			return nil, err
+		}
+		extras = append(extras, p)
+	}
+	return extras, rows.Err()
 }
 
 // readIDs runs a query that selects one column.

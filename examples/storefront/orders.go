@@ -47,10 +47,12 @@ const (
 	orderProcessing orderState = "processing" // shown for an open order that is busy, and never stored
 )
 
-// failure is why the latest unsuccessful attempt to pay an order has failed.
+// failure is why an attempt to pay an order has failed. While a payment is open, it does not show that
+// nothing was paid, because the buyer may have tried again on Stripe's page.
 type failure string
 
 const (
+	noFailure   failure = ""
 	wasDeclined failure = "declined"
 	wasNotMade  failure = "not_made" // as in an outage
 )

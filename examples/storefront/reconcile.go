@@ -71,11 +71,15 @@ func (s *shop) settleOrExpire(ctx context.Context, orderID string) error {
 	})
 }
 
-// unsettledOrders includes closed orders, because their links can still be paid.
+// unsettledOrders includes closed orders, because their links can still be paid. It follows a refund
+// that is not done for 30 days. After that, only the order's page does.
 func (s *shop) unsettledOrders(ctx context.Context) ([]string, error) {
 	const query = `SELECT id FROM orders WHERE id IN (
 			SELECT id FROM orders WHERE state = 'open'
 			UNION SELECT order_id FROM payments WHERE status IN ('waiting', 'processing')
+			UNION SELECT order_id FROM extra_payments LEFT JOIN refund_states USING (intent_id)
+				JOIN orders ON orders.id = order_id
+				WHERE coalesce(refund_states.state, 'pending') <> 'done' AND expires_at > $1
 		) ORDER BY checked_at LIMIT 1000`
-	return readIDs(ctx, s.db, query)
+	return readIDs(ctx, s.db, query, s.now().AddDate(0, 0, -30).Unix())
 }

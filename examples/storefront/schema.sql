@@ -5,7 +5,7 @@ CREATE TABLE IF NOT EXISTS orders (
 	cents           bigint NOT NULL,           -- never changes
 	state           text NOT NULL,             -- open, and then paid, canceled or expired for good
 	paid_with       text NOT NULL DEFAULT '',  -- the ID of a PaymentIntent
-	failure         text NOT NULL DEFAULT '',  -- why an attempt to pay has failed, for the buyer
+	failure         text NOT NULL DEFAULT '',  -- why an attempt to pay has failed, until the next begins
 	expires_at      bigint NOT NULL,           -- Unix seconds
 	checked_at      bigint NOT NULL,           -- when it was placed, or the scheduled job last tried to settle it
 	charge_endpoint text NOT NULL DEFAULT '',  -- the scope of a saved card's charge, until that ends
@@ -28,4 +28,10 @@ CREATE TABLE IF NOT EXISTS extra_payments (
 	order_id  text NOT NULL REFERENCES orders (id),
 	intent_id text NOT NULL,
 	PRIMARY KEY (order_id, intent_id)
+);
+
+-- How far each of those refunds has come at Stripe. One without a row is pending.
+CREATE TABLE IF NOT EXISTS refund_states (
+	intent_id text PRIMARY KEY,
+	state     text NOT NULL -- pending, done or failed; any of them can change
 );

@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-
-	"github.com/retryproof/retryproof"
 )
 
 // settle brings an order up to date with Stripe. It is safe to call at any time, and concurrently.
-// A nil error means that every unfinished payment was retrieved and recorded.
+// A nil error means that every unfinished payment and every refund was retrieved and recorded.
 func (s *shop) settle(ctx context.Context, orderID string) error {
 	o, err := readOrder(ctx, s.db, orderID)
 	if err != nil {
@@ -22,6 +20,14 @@ func (s *shop) settle(ctx context.Context, orderID string) error {
 	for _, p := range o.Unfinished {
 		if err := s.settlePayment(ctx, o, p.ID); err != nil {
 			errs = append(errs, fmt.Errorf("payment %s: %w", p.ID, err))
+		}
+	}
+
+	extras, err := readExtraPayments(ctx, s.db, o)
+	errs = append(errs, err)
+	for _, p := range extras {
+		if err := s.settleRefund(ctx, o, p.ID); err != nil {
+			errs = append(errs, fmt.Errorf("refund of %s: %w", p.ID, err))
 		}
 	}
 	return errors.Join(errs...)
@@ -81,12 +87,10 @@ func (s *shop) payOrRefund(ctx context.Context, tx *sql.Tx, o order, intentID st
 	}
 
 	// The order has ended without this payment. Returning an error would not undo the charge.
-	if err := addExtraPayment(ctx, tx, o, intentID); err != nil {
+	added, err := addExtraPayment(ctx, tx, o, intentID)
+	if err != nil || !added {
 		return err
 	}
-	_, err := s.refund.Start(ctx, tx, refundScope(o, intentID), intentID)
-	if errors.Is(err, retryproof.ErrAlreadyFailed) {
-		return nil // the console lists the failed refund for an operator
-	}
+	_, err = s.refund.Start(ctx, tx, refundScope(o, intentID), refundRequest{OrderID: o.ID, IntentID: intentID})
 	return err
 }

@@ -136,7 +136,7 @@ func TestRefund_ThatFailsIsLeftToAnOperator(t *testing.T) {
 	f.stripe.Dispute(intent)
 	f.Advance(10 * time.Minute)
 
-	f.webhook(intent) // starts the failed refund again
+	f.webhook(intent) // the payment arrives under a second ID
 	f.wantEnd(order, "canceled", books{charges: 1, refunds: 1, forOperator: 1})
 }
 
@@ -168,7 +168,7 @@ func TestRefund_OfSupportIsNotTakenForOurs(t *testing.T) {
 	_, intent := f.payCanceledOrder(fakestripe.Card)
 	f.stripe.RefundPart(intent, 100)
 
-	if _, err := f.shop.findRefund(t.Context(), "key", intent); !errors.Is(err, retryproof.ErrNotAtProvider) {
+	if _, err := f.shop.findRefund(t.Context(), "key", refundRequest{IntentID: intent}); !errors.Is(err, retryproof.ErrNotAtProvider) {
 		t.Errorf("got %v, want ErrNotAtProvider, because the rest is still owed", err)
 	}
 }

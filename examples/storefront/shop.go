@@ -29,7 +29,7 @@ type shop struct {
 	// If it is nil, buyers can only pay by link.
 	savedCards func(ctx context.Context, buyer string) (customer string, cards []string, err error)
 
-	refund *retryproof.Runner[*sql.Tx, string, string, string]
+	refund *retryproof.Runner[*sql.Tx, refundRequest, string, string]
 	charge *retryproof.Runner[*sql.Tx, cardCharge, payment, nextPage] // saved cards only
 }
 

@@ -9,7 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/examples/storefront/fakestripe"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // view returns the order as its page gets it.
@@ -110,5 +112,68 @@ func TestFakeStripe_OffersNoLinkThatHasEnded(t *testing.T) {
 	f.Advance(time.Hour)
 	if f.offers(unpaid) {
 		t.Error("an expired link is offered")
+	}
+}
+
+func TestOrder_NewAttemptClearsAnEarlierFailure(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	for _, attempt := range []func(orderID string) string{f.link, f.challenge} {
+		order := f.placeOrder()
+		f.send(cardRequest(order, fakestripe.DeclinedCard), retrytype.CodeFailed)
+		f.wantFailure(order, wasDeclined)
+
+		attempt(order)
+		f.wantFailure(order, "")
+	}
+}
+
+func TestOrder_FollowsARefundByHand(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order, intent := f.payCanceledOrder(fakestripe.BankDebit)
+	must(t, f.stripe.Finish(intent, true))
+	f.stripe.Dispute(intent)
+	f.Advance(15 * time.Minute)
+	f.wantRefund(order, intent, "failed")
+
+	found, err := admin.New(f.Client).Search(t.Context(), admin.Filter{Contains: order})
+	must(t, err)
+	if len(found.Items) != 1 || found.Items[0].Operation != "refund" {
+		t.Errorf("the order's ID finds %v, want its refund", found.Items)
+	}
+
+	f.stripe.RefundPart(intent, 200)
+	f.send(settleRequest(order), success)
+	f.wantRefund(order, intent, "failed")
+
+	f.stripe.Refund(intent) // a debit's refund takes a day
+	f.Advance(10 * time.Minute)
+	f.wantRefund(order, intent, "pending")
+
+	later := f.Now().Add(25 * time.Hour)
+	f.stripe.SetClock(func() time.Time { return later })
+	f.send(settleRequest(order), success)
+	f.wantRefund(order, intent, "done")
+}
+
+func TestOrder_FollowsARefundThatIsReturned(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order, intent := f.payCanceledOrder(fakestripe.Card)
+	f.Advance(15 * time.Minute)
+	f.wantRefund(order, intent, "done")
+
+	f.stripe.ReturnRefunds(intent)
+	f.send(settleRequest(order), success)
+	f.wantRefund(order, intent, "failed")
+}
+
+func TestRefund_ReadsAnInputWithoutItsOrder(t *testing.T) {
+	t.Parallel()
+	var in refundRequest
+	must(t, json.Unmarshal([]byte(`"pi_1"`), &in))
+	if in != (refundRequest{IntentID: "pi_1"}) {
+		t.Errorf("got %+v, want only the PaymentIntent", in)
 	}
 }

@@ -192,3 +192,76 @@ func storefrontRestarts(t *testing.T, program string) {
 	p.visit(strings.Replace(open, url, restarted, 1))
 	p.awaitOrder("paid", "")
 }
+
+func storefrontDoubtsAnEarlierDecline(t *testing.T, program string) {
+	p := openTab(t, startStorefront(t, storefrontCommand(t, program)))
+	order := p.newOrder()
+	p.follow("#link")
+	link := p.address()
+	p.follow("#decline")
+	p.awaitOrder("open", "declined")
+
+	// The buyer pays on the same link. The webhook is lost, and Stripe's API hangs.
+	p.visit(link)
+	p.run(`await fetch(location.href, {method: 'POST', body: new URLSearchParams('approve=yes&no-webhook=on'), redirect: 'manual'})`)
+	p = openTab(t, order, onLoad(`const working = fetch.bind(window)
+		window.fetch = (path, options) => path.endsWith('/settle') ? new Promise(() => {}) : working(path, options)`))
+	p.awaitOrder("open", "declined")
+	p.assert(`!/not charged|another card|not paid/i.test(document.querySelector('main').innerText)`)
+	p.onPhone("storefront-paid-after-decline")
+}
+
+func storefrontShowsEachClick(t *testing.T, program string) {
+	p := openTab(t, startStorefront(t, storefrontCommand(t, program)))
+	p.expectRejections()
+	order := p.newOrder()
+
+	// The shop goes down during a click, and comes back.
+	p.run(`window.working = fetch.bind(window)
+		const down = new Promise((_, reject) => { window.fail = () => reject(new TypeError('Failed to fetch')) })
+		window.fetch = () => down`)
+	p.press("#link")
+	p.assert(`document.getElementById('progress')?.innerText.length > 0`)
+	p.run(`fail()`)
+	p.await(`problem.innerText && outdated.innerText && !progress.innerText`)
+	p.assert(`document.body.innerText.match(/cannot be reached/g).length === 1`)
+	p.onPhone("storefront-click-offline")
+	p.run(`window.fetch = working`)
+	p.await(`!problem.innerText && !outdated.innerText`)
+
+	// The order is paid just before Cancel arrives, so the refresh after the click changes the page.
+	p.run(fmt.Sprintf(`const path = '/orders/' + new URL(%q).searchParams.get('order')
+		window.fetch = () => new Promise(() => {})
+		const headers = {'Content-Type': 'application/json', 'Idempotency-Key': 'other-tab'}
+		await working(path + '/charge', {method: 'POST', headers, body: '{"card":"pm_card_visa"}'})
+		window.fetch = working
+		document.getElementById('cancel').click()`, order))
+	p.awaitOrder("paid", "")
+	p.await(`problem.innerText.includes('not canceled')`)
+	p.onPhone("storefront-cancel-rejected")
+}
+
+func storefrontShowsEveryState(t *testing.T, program string) {
+	p := openTab(t, startStorefront(t, storefrontCommand(t, program)))
+	p.newOrder()
+
+	// The page polls, so its timers are shortened.
+	p = openTab(t, p.address(), onLoad(`const later = setTimeout
+		window.setTimeout = (step, pause, ...rest) => later(step, Math.min(pause, 1), ...rest)
+		window.fetch = async () => Response.json(window.current ?? {state: 'open', item: 'tea', cents: 1200, extra_payments: []})`))
+	p.run(`let n = 0
+		for (const state of ['open', 'processing', 'paid', 'canceled', 'expired'])
+		for (const failure of [undefined, 'declined', 'not_made'])
+		for (const open_payments of [0, 5])
+		for (const refund of ['open', 'processing'].includes(state) ? [''] : ['', 'pending', 'done', 'failed']) {
+			const item = 'item ' + ++n
+			const extra_payments = refund ? [{id: 'pi_1', refund}] : []
+			window.current = {state, item, cents: 1200, failure, open_payments, too_many: open_payments === 5, extra_payments}
+			while (!document.getElementById('order').textContent.startsWith(item + ',')) await new Promise((resolve) => setTimeout(resolve, 1))
+
+			const text = document.querySelector('main').innerText
+			const unpaid = state === 'open' && !open_payments && Boolean(failure)
+			const wrong = text.includes('undefined') || text.includes('not charged') !== unpaid || text.includes('been refunded') !== (refund === 'done')
+			if (wrong) throw new Error(JSON.stringify(current) + ' shows ' + text)
+		}`)
+}

@@ -233,7 +233,10 @@ func (s *Server) refundObject(r *refund) object {
 	if s.now().Before(r.Arrives) {
 		status = "pending"
 	}
-	return object{"id": r.ID, "status": status, "metadata": r.Metadata}
+	if r.Failed {
+		status = "failed"
+	}
+	return object{"id": r.ID, "amount": r.Cents, "status": status, "metadata": r.Metadata}
 }
 
 func ok(body object) reply { return reply{http.StatusOK, body} }

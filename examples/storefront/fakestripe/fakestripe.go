@@ -77,8 +77,10 @@ type session struct {
 
 type refund struct {
 	ID       string
+	Cents    int64
 	Metadata map[string]string
 	Arrives  time.Time
+	Failed   bool
 }
 
 // New returns a fake that browsers reach at url. After a payment on one of its pages, it sends one
@@ -235,6 +237,18 @@ func (s *Server) RefundPart(intentID string, cents int64) {
 	s.refund(s.intent(intentID), cents, nil)
 }
 
+// ReturnRefunds fails the refunds of an existing payment, as a bank can do days after their success.
+func (s *Server) ReturnRefunds(intentID string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	intent := s.intent(intentID)
+	intent.Refunded, intent.RefundedCents = false, 0
+	for _, made := range intent.Refunds {
+		made.Failed = true
+	}
+}
+
 // Dispute charges an existing payment back, after which it cannot be refunded.
 func (s *Server) Dispute(intentID string) {
 	s.mu.Lock()
@@ -307,7 +321,7 @@ func (intent *Intent) confirm(method string) {
 }
 
 func (s *Server) refund(intent *Intent, cents int64, metadata map[string]string) *refund {
-	made := &refund{ID: "re_" + rand.Text(), Metadata: metadata}
+	made := &refund{ID: "re_" + rand.Text(), Cents: cents, Metadata: metadata}
 	if intent.Method == BankDebit {
 		made.Arrives = s.now().Add(24 * time.Hour)
 	}
