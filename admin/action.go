@@ -30,7 +30,8 @@ const (
 	CallAgain Kind = control.CallAgain
 
 	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, or a
-	// job between attempts, and becomes VOID. An event or message becomes a dead letter. With the ID of a
+	// job, and becomes VOID. A job's running attempt may still take effect, as Action.Detail reports.
+	// An event or message becomes a dead letter. With the ID of a
 	// [Saga] or of its unfinished step, it does what saga.Saga.Cancel does.
 	// A job that no process runs is canceled without its code. That deletes its input, as Action.Detail reports.
 	// A job of Client.Every skips the time that is failing.
@@ -255,7 +256,7 @@ func actionOf(row *control.Action) Action {
 		Reason:  row.Reason,
 		At:      row.CreatedAt.UTC(),
 		Status:  ActionStatus(row.Status),
-		Detail:  row.Detail,
+		Detail:  strings.TrimPrefix(row.Detail, errorPrefix),
 	}
 	if a.Kind.onDeadLetter() {
 		a.Target = row.Name + "/" + row.Target

@@ -184,7 +184,11 @@ func reasonFor(rec *engine.Record, stage scheduler.State, failureCode string) st
 
 // reasonForFailure is [reasonFor] for work in the stage "failed".
 func reasonForFailure(rec *engine.Record, failureCode string) string {
-	switch {
+	switch deadline := rec.Deadline().UTC(); {
+	case !deadline.IsZero() && rec.Calls > 0:
+		return "It expired at its deadline, " + deadline.Format(time.DateTime) + " UTC, although an attempt may have taken effect."
+	case !deadline.IsZero():
+		return "It expired at its deadline, " + deadline.Format(time.DateTime) + " UTC, before an attempt could succeed."
 	case rec.Job && rec.Calls > 0:
 		return "The job has given up, although one of its attempts may have taken effect."
 	case rec.Job:

@@ -50,6 +50,18 @@ func (a *Admin) actions(ctx context.Context, f Filter, commandID string, status 
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
+	// A saga's ID also selects the actions on its steps.
+	var steps []SagaStep
+	if f.Contains != "" && retrytype.CheckText("", f.Contains) == nil {
+		r, err := a.Request(ctx, retrytype.ID(f.Contains))
+		if err != nil && retrytype.CodeOf(err) != retrytype.CodeNotFound {
+			return Page[Action]{}, err
+		}
+		if r.SagaStatus != "" && r.Saga != nil {
+			steps = r.Saga.Steps
+		}
+	}
+
 	var readErr error
 	offer := func(row *control.Action) bool {
 		item, at := actionOf(row), cursor{Name: row.Name, ID: row.ID}
@@ -61,6 +73,9 @@ func (a *Admin) actions(ctx context.Context, f Filter, commandID string, status 
 			ids:   []string{row.ID},
 			texts: []string{row.Kind, item.Target, row.Actor, row.Reason, row.Status, row.Detail},
 			owner: owner{name: row.Target},
+		}
+		if slices.ContainsFunc(steps, func(s SagaStep) bool { return string(s.ID) == row.Target }) {
+			c.ids = append(c.ids, f.Contains)
 		}
 		if item.Kind != Erase {
 			c.owner, readErr = findOwner(ctx, a, p, row.Target)

@@ -32,7 +32,7 @@ func (a *Admin) checkBatch(ctx context.Context, c Command) error {
 		if err != nil {
 			return err
 		}
-		if slices.Contains(t.oneAtATime, c.Kind) {
+		if slices.Contains(t.OneAtATime, c.Kind) {
 			return invalid("%s needs a separate decision, so nothing was changed; submit %s for it alone", id, c.Kind)
 		}
 		batch.add(t)
@@ -50,22 +50,22 @@ func (a *Admin) checkBatch(ctx context.Context, c Command) error {
 }
 
 // findTarget reads the operation with the given ID, and returns what [Admin.checkBatch] needs to know
-// about it. If there is no such operation, it returns the zero target and no error, because the action
+// about it. If there is no such operation, it returns the zero value and no error, because the action
 // on that ID fails when it runs.
-func (a *Admin) findTarget(ctx context.Context, id string) (target, error) {
+func (a *Admin) findTarget(ctx context.Context, id string) (Request, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
 	g, err := a.service.IDs.Find(ctx, a.service.DB, retrytype.ID(id))
 	if g == nil {
-		return target{}, err
+		return Request{}, err
 	}
 
-	t := targetOf(a.requestOfOperation(g))
-	// targetOf marks a possible duplicate only if another call is allowed now. Mark it in any case,
+	t := a.requestOfOperation(g)
+	// It has a possible duplicate only if another call is allowed now. Mark it in any case,
 	// because the call may be allowed by the time the action runs.
 	if g.MayDuplicate(a.now()) {
-		t.mayDuplicate = true
+		t.MayDuplicate = true
 	}
 	return t, nil
 }

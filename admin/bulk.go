@@ -24,6 +24,17 @@ type button struct {
 	Duplicates int      // how many of the targets have Request.MayDuplicate
 	Operations []string // of the targets
 	Coverage   control.Coverage
+
+	warnings []string // follow the question, each because of some target
+}
+
+// Confirmation returns the text of the button's dialog, or "" if it needs none.
+func (b button) Confirmation() string { return join(append([]string{b.Question}, b.warnings...)) }
+
+func (b *button) warn(warning string) {
+	if !slices.Contains(b.warnings, warning) {
+		b.warnings = append(b.warnings, warning)
+	}
 }
 
 // buttons describes the actions that need only a reason, in the order in which they are shown.
@@ -33,65 +44,31 @@ var buttons = []button{
 	{Kind: Redrive, Label: "Redrive"},
 	{Kind: Dismiss, Label: "Dismiss conflict"},
 	{Kind: DismissFailure, Label: "Dismiss failure", Question: "Dismiss the failure? The work stays undone."},
-	{Kind: Cancel, Label: "Cancel work", Question: "Cancel this work? It will not be attempted again. A step's saga is undone."},
+	{Kind: Cancel, Label: "Cancel work", Question: "Cancel this work? It will not be attempted again."},
 	{Kind: GiveUp, Label: "Give up"},
 	{Kind: Discard, Label: "Discard", Question: "Permanently delete these messages? There is no other copy."},
 }
 
-// A target is an item on a page, with the actions that can work for it.
-type target struct {
-	id           string
-	kinds        []Kind
-	oneAtATime   []Kind
-	operation    string
-	caller       string // a control.CallerLabel
-	job          bool
-	mayDuplicate bool
-	early        bool
-	owed         bool
-	wholeSaga    bool // canceling it cancels its saga
-	afterGiveUp  string
-}
-
-func targetOf(r Request) target {
-	return target{
-		id:           string(r.ID),
-		kinds:        r.Actions,
-		oneAtATime:   r.OneAtATime,
-		operation:    r.Operation,
-		caller:       control.CallerLabel(r.Caller, r.CallerHash),
-		job:          r.Job,
-		mayDuplicate: r.MayDuplicate,
-		early:        r.Early,
-		owed:         r.Owed,
-		afterGiveUp:  r.AfterGiveUp,
-		wholeSaga:    r.Saga != nil && r.Saga.Status == step.Running,
-	}
-}
-
-// targetsOf returns the targets in a page's data, and its Page.Next.
-func targetsOf(data any) (targets []target, next string) {
+// targetsOf returns the items in a page's data with the actions that can work for them, and its Page.Next.
+func targetsOf(data any) (targets []Request, next string) {
 	switch data := data.(type) {
 	case Request:
 		data.OneAtATime = nil // it is alone on its page
 		if data.Conflict != nil {
 			data.Actions = append(slices.Clone(data.Actions), Dismiss)
 		}
-		return []target{targetOf(data)}, ""
+		return []Request{data}, ""
 	case Page[Request]:
-		for _, r := range data.Items {
-			targets = append(targets, targetOf(r))
-		}
-		return targets, data.Next
+		return slices.Clone(data.Items), data.Next
 	case Page[Conflict]:
 		for _, c := range data.Items {
-			targets = append(targets, target{id: string(c.ID), kinds: []Kind{Dismiss}})
+			targets = append(targets, Request{ID: c.ID, Actions: []Kind{Dismiss}})
 		}
 		return targets, data.Next
 	case Page[DeadLetter]:
 		for _, d := range data.Items {
-			caller := control.CallerLabel(d.Caller, d.CallerHash)
-			targets = append(targets, target{id: d.ID, kinds: []Kind{Redrive, Discard}, caller: caller})
+			actions := []Kind{Redrive, Discard}
+			targets = append(targets, Request{ID: retrytype.ID(d.ID), Actions: actions, Caller: d.Caller, CallerHash: d.CallerHash})
 		}
 		return targets, data.Next
 	}
@@ -153,7 +130,7 @@ func (v *view) addButtons(ctx context.Context) error {
 		found, next = targetsOf(data)
 		for _, t := range found {
 			// Work that was rescheduled can be on two pages.
-			if !slices.ContainsFunc(targets, func(listed target) bool { return listed.id == t.id }) {
+			if !slices.ContainsFunc(targets, func(listed Request) bool { return listed.ID == t.ID }) {
 				targets = append(targets, t)
 			}
 		}
@@ -163,12 +140,12 @@ func (v *view) addButtons(ctx context.Context) error {
 	}
 	v.Matches, v.MoreMatches = len(targets), next != ""
 	if v.Rejected() {
-		targets = slices.DeleteFunc(targets, func(t target) bool { return !v.hadOffered(t.id) })
+		targets = slices.DeleteFunc(targets, func(t Request) bool { return !v.hadOffered(string(t.ID)) })
 	}
 
 	for _, b := range buttons {
 		for _, t := range targets {
-			if slices.Contains(t.kinds, b.Kind) && !slices.Contains(t.oneAtATime, b.Kind) {
+			if slices.Contains(t.Actions, b.Kind) && !slices.Contains(t.OneAtATime, b.Kind) {
 				b.add(t)
 			}
 		}
@@ -218,39 +195,53 @@ func (v *view) loadTargets(ctx context.Context, after string, limit int) (any, e
 
 // add makes t a target of the button. If the action is riskier for t than usual, it changes the
 // button's label and confirmation question to warn the operator.
-func (b *button) add(t target) {
-	b.Targets = append(b.Targets, t.id)
+func (b *button) add(t Request) {
+	b.Targets = append(b.Targets, string(t.ID))
 	if b.Coverage == nil {
 		b.Coverage = control.Coverage{}
 	}
-	b.Coverage[t.caller]++
-	if t.operation != "" && !slices.Contains(b.Operations, t.operation) {
-		b.Operations = append(b.Operations, t.operation)
+	b.Coverage[control.CallerLabel(t.Caller, t.CallerHash)]++
+	if t.Operation != "" && !slices.Contains(b.Operations, t.Operation) {
+		b.Operations = append(b.Operations, t.Operation)
 	}
 
-	if b.Kind == CallAgain && t.job && len(b.Targets) == 1 {
+	if b.Kind == CallAgain && t.Job && len(b.Targets) == 1 {
 		b.Label, b.Question = "Run again", "Attempt this work again?"
 	}
-	if b.Kind == CallAgain && !t.job {
+	if b.Kind == CallAgain && !t.Job {
 		b.Label = "Call again"
 	}
-	if b.Kind == CallAgain && t.mayDuplicate {
+	if b.Kind == CallAgain && t.MayDuplicate {
 		b.Duplicates++
-		b.Question = fmt.Sprintf("Call %s again? Possible duplicates: up to %d.", t.operation, b.Duplicates)
+		b.Question = fmt.Sprintf("Call %s again? Possible duplicates: up to %d.", t.Operation, b.Duplicates)
 	}
-	if b.Kind == Retry && t.early {
+	// A job that has failed for another reason no longer stores its deadline.
+	if b.Kind == CallAgain && (t.hasDeadline || t.Job) {
+		b.warn("This lifts any deadline, so it also runs work that has expired.")
+	}
+	wholeSaga := t.Saga != nil && t.Saga.Status == step.Running // canceling t cancels its saga
+	if b.Kind == Cancel && t.Job { // an attempt can begin while the page is open
+		b.warn("An attempt that is already running may still take effect.")
+	}
+	if b.Kind == Cancel && t.SagaID != "" && !wholeSaga {
+		b.warn("A step's saga is undone.")
+	}
+	if b.Kind == Retry && t.Early && t.SagaID != "" {
+		b.warn("A sleeping saga goes on with its next steps.")
+	}
+	if b.Kind == Retry && t.Early {
 		b.Early = true
 		b.Label = "Run early"
-		b.Question = "Run this work now, before the time for which it is scheduled? A sleeping saga goes on with its next steps."
+		b.Question = "Run this work now, before the time for which it is scheduled?"
 	}
-	if b.Kind == Cancel && t.wholeSaga {
+	if b.Kind == Cancel && wholeSaga {
 		b.Label = "Cancel saga"
 		b.Question = "Cancel this saga? It is undone, unless a call without an undo has already taken effect."
 	}
 	if b.Kind == GiveUp { // the targets of a list all have the same sentence, because none needs an operator
-		b.Question = "Give up? " + t.afterGiveUp
+		b.Question = "Give up? " + t.AfterGiveUp
 	}
-	if b.Kind == DismissFailure && t.owed {
+	if b.Kind == DismissFailure && t.Owed {
 		b.Label = "Dismiss as settled by hand"
 		b.Question = "Have you undone the step by hand? This undo can then no longer be called."
 	}

@@ -25,7 +25,9 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 			queues[id] = &control.Queue{ID: id, Kind: operationKind, Name: rec.Name, Counts: map[scheduler.State]int{}}
 		}
 		queues[id].Job = rec.Job
-		queues[id].Counts[rec.Stage(now)]++
+		if !onlyStartsSaga(rec, rec.Stage(now)) {
+			queues[id].Counts[rec.Stage(now)]++
+		}
 		if rec.Stage(now) == engine.StageUnknown && !a.requestOfOperation(rec).Next.NeedsOperator {
 			queues[id].Recovering++
 		}

@@ -153,7 +153,7 @@ func (a *Admin) addDeadLetters(
 			at := cursor{Name: name, At: d.At, ID: url.PathEscape(d.ID)}
 			_, eventID, _ := retrytype.CutInstallation(item.Message.ID)
 			c := candidate{
-				ids:   []string{item.ID, at.ID, d.ID, item.Message.ID, eventID},
+				ids:   []string{item.ID, at.ID, d.ID, item.Message.ID, eventID, item.Group, item.Message.Group},
 				texts: append(p.searchable(item.Message.Body), item.Subscription, item.Topic, item.Type, item.Reason),
 				owner: owner{hash: core.CallersIn(d.Message.Headers).Latest},
 			}

@@ -63,6 +63,7 @@ type Extension struct {
 
 	// Requests marks a Run that only requests work, such as a refund, which can still fail after Run has
 	// returned. The audit log then shows an accepted form as requested, and links to the page with Detail.
+	// It shows the form as [Failed] after any error with the outcome retrytype.NotDone.
 	Requests bool
 
 	// Search adds the application's own results to the console's search, under Title. Its context
@@ -162,11 +163,7 @@ func (h *handler) run(r *http.Request, e Extension, actor string, api bool) (res
 	input.Del("reason")
 
 	entry := AuditEntry{Kind: e.Name, Target: input.Encode(), Actor: actor, Reason: reason}
-	var detail string
-	if e.Requests {
-		detail = "the request was accepted, which does not mean that it has succeeded"
-	}
-	err = h.admin.audit(r.Context(), entry, detail, func() (err error) {
+	err = h.admin.audit(r.Context(), entry, e.Requests, func() (err error) {
 		result, err = e.Run(r.Context(), actor, input)
 		return err
 	})
@@ -248,11 +245,11 @@ type AuditEntry struct {
 // The [Action] is [Unconfirmed] until run returns. It stays so after an error, which may follow partial
 // work, unless the error has retrytype.CodeInvalid.
 func (a *Admin) Audit(ctx context.Context, entry AuditEntry, run func() error) error {
-	return a.audit(ctx, entry, "", run)
+	return a.audit(ctx, entry, false, run)
 }
 
-// audit implements [Admin.Audit]. detail becomes the Action.Detail of a success.
-func (a *Admin) audit(ctx context.Context, entry AuditEntry, detail string, run func() error) error {
+// audit implements [Admin.Audit]. requests is as in [Extension].
+func (a *Admin) audit(ctx context.Context, entry AuditEntry, requests bool, run func() error) error {
 	if !extensionName.MatchString(entry.Kind) {
 		return invalid("admin: AuditEntry.Kind %q must be lowercase letters and hyphens", entry.Kind)
 	}
@@ -263,7 +260,11 @@ func (a *Admin) audit(ctx context.Context, entry AuditEntry, detail string, run 
 		return err
 	}
 
-	row := &control.Action{Kind: entry.Kind, Target: entry.Target, Actor: entry.Actor, Reason: entry.Reason, Detail: detail}
+	row := &control.Action{Kind: entry.Kind, Target: entry.Target, Actor: entry.Actor, Reason: entry.Reason}
+	if requests {
+		row.OneStep = true
+		row.Detail = "the request was accepted, which does not mean that it has succeeded"
+	}
 	return a.service.Audit(ctx, row, run)
 }
 

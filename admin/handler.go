@@ -92,6 +92,10 @@ type handler struct {
 const contentSecurityPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; " +
 	"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
+// textField is the name that the forms give the parameter "contains". A field with that name would hide
+// its form's DOM method, which accessibility checkers call.
+const textField = "text"
+
 // ServeHTTP authorizes a request, and routes it by the last segment of its path to an action, an
 // asset or a page. A page whose name ends in ".json" is the API's form of that page.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -131,6 +135,11 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	case file == "action.json":
 		v.Data, err = h.admin.Action(r.Context(), v.Query.Get("id"))
+	case !api && query.Has(textField) && slices.Contains(parameters[name], "contains"):
+		query["contains"] = query[textField]
+		query.Del(textField)
+		redirect(w, file+"?"+query.Encode())
+		return
 	case api:
 		v.Data, err = v.load(r.Context(), v.Query)
 	default:

@@ -67,10 +67,15 @@ func (v *view) load(ctx context.Context, q url.Values) (any, error) {
 func filterOf(q url.Values) Filter {
 	return Filter{
 		Name:     q.Get("name"),
-		Caller:   q.Get("caller"),
+		Caller:   callerOf(q),
 		Contains: strings.TrimSpace(q.Get("contains")),
 		After:    q.Get("after"),
 	}
+}
+
+// callerOf trims the parameter "caller". A blank caller stays as it is, because an empty one selects every item.
+func callerOf(q url.Values) string {
+	return cmp.Or(strings.TrimSpace(q.Get("caller")), q.Get("caller"))
 }
 
 func (p Page[T]) empty() bool { return len(p.Items) == 0 }
@@ -208,7 +213,7 @@ type searchResult struct {
 // loadSearch looks for a text among the extensions' data, the conflicts, the dead letters and all work.
 // With a key or a caller instead, it finds requests as [Admin.Find] does.
 func (v *view) loadSearch(ctx context.Context, q url.Values, f Filter) (any, error) {
-	exact := Search{Key: strings.TrimSpace(q.Get("key")), Caller: q.Get("caller"), Endpoint: q.Get("endpoint")}
+	exact := Search{Key: strings.TrimSpace(q.Get("key")), Caller: f.Caller, Endpoint: strings.TrimSpace(q.Get("endpoint"))}
 	switch {
 	case exact != Search{} && f.Contains != "":
 		return nil, invalid("search either for a text, or by key, caller and endpoint")
@@ -220,21 +225,27 @@ func (v *view) loadSearch(ctx context.Context, q url.Values, f Filter) (any, err
 		return nil, nil // the page has only its forms
 	}
 
-	page, err := v.admin.Search(ctx, f)
-	result := searchResult{Page: page}
-	if err != nil || f.After != "" {
-		return result, err
+	var sections []section
+	if f.After == "" && f.Contains != "" {
+		for _, e := range v.config.Extensions {
+			if e.Search != nil {
+				sections = v.addSection(ctx, sections, e.Title, f.Contains, e.Search)
+			}
+		}
+		sections = v.addSection(ctx, sections, "Conflicts", f.Contains, v.searchConflicts)
+		sections = v.addSection(ctx, sections, "Dead letters", f.Contains, v.searchDeadLetters)
+		f.skipped = slices.ContainsFunc(sections, section.incomplete)
 	}
 
-	for _, e := range v.config.Extensions {
-		if e.Search != nil {
-			result.Sections = v.addSection(ctx, result.Sections, e.Title, f.Contains, e.Search)
-		}
-	}
-	result.Sections = v.addSection(ctx, result.Sections, "Conflicts", f.Contains, v.searchConflicts)
-	result.Sections = v.addSection(ctx, result.Sections, "Dead letters", f.Contains, v.searchDeadLetters)
-	return result, nil
+	page, err := v.admin.Search(ctx, f)
+	return searchResult{Page: page, Sections: sections}, err
 }
+
+func (s section) incomplete() bool {
+	return s.Error != "" || s.Items[len(s.Items)-1].Title == restTitle
+}
+
+const restTitle = "The search stopped here. Filter the rest of the list by whole words"
 
 // maxSectionItems limits the conflicts and the dead letters among the results of a search.
 const maxSectionItems = 10
@@ -263,12 +274,16 @@ func (v *view) searchDeadLetters(ctx context.Context, text string) (items []Item
 	}
 
 	for _, d := range page.Items {
+		detail := d.Reason
+		if d.Group != "" {
+			detail = "group " + shorten(d.Group, maxSummaryField) + " · " + detail
+		}
 		items = append(items, Item{
 			Title:  cmp.Or(d.Type, "No type") + " · " + d.ID,
 			URL:    link("request", "id", d.ID),
 			Status: "Dead letter",
 			Tone:   Bad,
-			Detail: shorten(d.Reason, maxSummary),
+			Detail: shorten(detail, maxSummary),
 			At:     d.At,
 		})
 	}
@@ -280,7 +295,7 @@ func withRest(items []Item, next, page, text string) []Item {
 	if next == "" {
 		return items
 	}
-	return append(items, Item{Title: "The search stopped here. Filter the rest of the list by whole words", URL: link(page, "contains", text, "after", next)})
+	return append(items, Item{Title: restTitle, URL: link(page, "contains", text, "after", next)})
 }
 
 // link returns the relative URL of a page. pairs are the names and values of its parameters, of which

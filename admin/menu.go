@@ -130,6 +130,9 @@ func (a *Admin) unusedLists(ctx context.Context, queues []*control.Queue) ([]str
 		unused = append(unused, "dead-letters")
 	}
 
+	if len(sagaNames(queues)) > 0 {
+		return unused, nil
+	}
 	hasSagas, err := engine.HasSagas(ctx, a.service.DB, a.service.Name)
 	if !hasSagas {
 		unused = append(unused, sagasState)

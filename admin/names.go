@@ -23,6 +23,7 @@ type group struct {
 
 	Title, Noun  string // such as "checkout" and "saga"
 	PartlyPaused bool
+	PausedQueues []string
 }
 
 // groupID returns the ID of the row that shows q.
@@ -40,14 +41,16 @@ func groupsOf(queues []*control.Queue) (groups []*group) {
 		g := byID[groupID(q)]
 		if g != nil {
 			g.add(q)
-			continue
+		} else {
+			g = &group{Queue: *q}
+			g.ID = groupID(q)
+			g.Title, g.Noun = nameOf(q)
+			byID[g.ID] = g
+			groups = append(groups, g)
 		}
-
-		g = &group{Queue: *q}
-		g.ID = groupID(q)
-		g.Title, g.Noun = nameOf(q)
-		byID[g.ID] = g
-		groups = append(groups, g)
+		if q.Paused {
+			g.PausedQueues = append(g.PausedQueues, q.Name)
+		}
 	}
 	slices.SortStableFunc(groups, func(a, b *group) int { return strings.Compare(a.Title, b.Title) })
 	return groups
@@ -127,6 +130,17 @@ func (v *view) StepTitle(s SagaStep) string {
 
 // Groups returns the rows of the page "queues".
 func (v *view) Groups() []*group { return groupsOf(v.summary().Queues) }
+
+// PausedGroup returns the saga or notifier of the unfinished work r, if any of its queues is paused.
+func (v *view) PausedGroup(r Request) *group {
+	id := v.NameOf(r).Filter
+	for _, g := range v.Groups() {
+		if g.ID == id && g.Member.Group != "" && g.Paused && r.FinishedAt.IsZero() {
+			return g
+		}
+	}
+	return nil
+}
 
 // selectQueues returns the IDs of the queues that a Filter.Name selects, or nil for all. A name without
 // a kind is an operation's, unless only another kind of queue has it.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/step"
@@ -54,6 +55,10 @@ func nextForEnded(r *Request, rec *engine.Record) Next {
 		return ended("It has succeeded.")
 	case r.Reason != "":
 		return ended(r.Reason)
+	case rec.Job && rec.State == engine.Void && control.CancelWarning(rec) != "":
+		return ended("It was canceled. " + sentence(control.CancelWarning(rec)))
+	case rec.State == engine.Failed && r.hasDeadline:
+		return ended(reasonForFailure(rec, ""))
 	case rec.State == engine.Failed && rec.API != engine.APIStart:
 		return ended("It has failed, and a retry of the request gets the same failure.")
 	case rec.State == engine.Failed:
@@ -181,8 +186,8 @@ func nextForSaga(saga *Saga) Next {
 	case step.Undone:
 		return ended("A step failed or the saga was canceled, so the earlier steps were undone.")
 	case step.UndoFailed:
-		if saga.settledByHand() {
-			return ended("An undo had failed, and an operator has settled it by hand. Nothing is owed.")
+		if saga.SettledByHand {
+			return ended(settledReason + " Nothing is owed.")
 		}
 		return ended("An undo has failed.")
 	case step.Undoing:
@@ -197,25 +202,36 @@ func nextForSaga(saga *Saga) Next {
 	return calm("The saga goes on with its next step by itself.")
 }
 
-// blocked replaces the promise of another attempt if the queue of r makes none.
-func (r *Request) blocked(notRunning bool) {
+// blocked replaces the promise of another attempt if the queue of r makes none. It gives every cause,
+// because an operator who removes one expects the work to start.
+func (r *Request) blocked(notRunning bool, now time.Time) {
 	stopped := r.Operation != "" && r.NextAttemptAt.IsZero()
 	if stopped || r.Stage == string(scheduler.Running) || !r.Paused && !notRunning {
 		return
 	}
 
-	verdict, why := "Resume its queue.", "The queue is paused, so no attempt starts until an operator resumes it."
-	if !r.Paused {
-		verdict, why = "Start a worker.", "No process has run its queue for five minutes. Call Client.Run in a program that defines it."
+	verdict := "Start a worker."
+	var causes []string
+	if r.Paused {
+		verdict = "Resume its queue."
+		causes = append(causes, "The queue is paused, so no attempt starts until an operator resumes it.")
+	}
+	if notRunning {
+		causes = append(causes, "No process has run its queue for five minutes. Call Client.Run in a program that defines it.")
+	}
+	if wait := r.NextAttemptAt.Sub(now); wait > 0 && r.Stage == string(scheduler.Scheduled) {
+		causes = append(causes, "It is also scheduled for later, and is due in "+span(wait)+".")
+	} else if wait > 0 {
+		causes = append(causes, "Its next attempt is also not due for another "+span(wait)+".")
 	}
 
 	switch {
 	case r.Unreadable, r.ReplySaved, r.Next.Verdict == checkProvider: // running the queue would not be enough
-		r.Next.Text += " " + why
+		r.Next.Text += " " + join(causes)
 	case strings.HasSuffix(r.Next.Text, notByHand):
-		r.Next = act(verdict, why, notByHand)
+		r.Next = act(verdict, join(causes), notByHand)
 	default:
-		r.Next = act(verdict, why)
+		r.Next = act(verdict, causes...)
 	}
 }
 

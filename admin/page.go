@@ -35,7 +35,8 @@ type Filter struct {
 	// Limit is the maximum number of items per page, at most 500. Defaults to 50.
 	Limit int
 
-	parts bool // Contains also matches a part of a word or an ID
+	parts   bool // Contains also matches a part of a word or an ID
+	skipped bool // the search has already left something out
 }
 
 // Page is part of a list. One call examines a bounded number of rows and bytes, so a page may be
@@ -48,7 +49,7 @@ type Page[T any] struct {
 	// For [Admin.Find], it covers only this page.
 	Examined int `json:"examined,omitempty"`
 
-	// Skipped reports that part of a queue was not read, and that Next does not lead to it. An empty
+	// Skipped reports that part of a queue or a list was not read, and that Next does not lead to it. An empty
 	// page then does not show that nothing matches.
 	Skipped bool `json:"skipped,omitempty"`
 }
@@ -143,7 +144,7 @@ func newPager[T any](f Filter) (*pager[T], error) {
 			return nil, invalid(`"after" must be the value of "next" from the previous page`)
 		}
 	}
-	p.Examined, p.Skipped = p.last.Examined, p.last.Skipped
+	p.Examined, p.Skipped = p.last.Examined, p.last.Skipped || f.skipped
 	p.shown, p.ahead = p.last.Shown, p.last.Ahead
 	return p, nil
 }

@@ -210,11 +210,21 @@ func isNil(data any) bool {
 	return data == nil || value.Kind() == reflect.Pointer && value.IsNil()
 }
 
-// sentence gives the text of an error a capital letter and a period.
+// errorPrefix begins some of the library's errors. It tells the console's reader nothing.
+const errorPrefix = "retryproof: "
+
+// sentence gives the text of an error a period and, unless it begins with an ID or a name, a capital letter.
 func sentence(text string) string {
+	text = strings.TrimPrefix(text, errorPrefix)
 	if text == "" {
 		return ""
 	}
+	text = strings.TrimSuffix(text, ".") + "."
+
+	word, _, _ := strings.Cut(text, " ")
+	if strings.ContainsAny(strings.TrimRight(word, ".:"), "_/.:@0123456789") {
+		return text
+	}
 	first, size := utf8.DecodeRuneInString(text)
-	return string(unicode.ToUpper(first)) + strings.TrimSuffix(text[size:], ".") + "."
+	return string(unicode.ToUpper(first)) + text[size:]
 }

@@ -101,7 +101,8 @@ type Request struct {
 	// not expire, until [CallAgain] or [DismissFailure].
 	Owed bool `json:"owed,omitempty"`
 
-	// SettledByHand reports that an operator has dismissed such an undo, so it is owed no more.
+	// SettledByHand reports that an operator has dismissed such an undo, so it is owed no more. For a
+	// saga, it reports that for all of its failed undos.
 	SettledByHand bool `json:"settled_by_hand,omitempty"`
 
 	// ProviderKey is the idempotency key that any call sends to the provider. Search the provider's
@@ -155,7 +156,8 @@ type Request struct {
 	// DeadLetter is set by [Admin.Request] for the ID of a dead letter.
 	DeadLetter *DeadLetter `json:"dead_letter,omitempty"`
 
-	owner owner
+	owner       owner
+	hasDeadline bool
 }
 
 // Evidence is an entry in the history of an operation, such as an operator's decision on its
@@ -204,6 +206,7 @@ func (a *Admin) requestOfOperation(rec *engine.Record) Request {
 		ScheduledAt: rec.StartAt,
 		ExpiresAt:   rec.ExpiresAt,
 		owner:       ownerOf(rec),
+		hasDeadline: !rec.Deadline().IsZero(),
 	}
 	r.SettledByHand = rec.Debt == engine.DebtSettled
 	neverAttempted := rec.API == engine.APIStart && rec.Tries == 0 && rec.Calls == 0
@@ -275,13 +278,13 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 		return Request{}, err
 	}
 
-	// The attempts at a saga's own record only start the saga.
+	// The attempts at a saga's own record only start the saga, and its steps do not wait for those.
 	if rec.SagaStatus == "" {
 		if err := a.addHistory(ctx, &r, rec); err != nil {
 			return Request{}, err
 		}
 	}
-	if !rec.State.Final() {
+	if !rec.State.Final() && rec.SagaStatus == "" {
 		if err := a.addQueue(ctx, &r, rec); err != nil {
 			return Request{}, err
 		}
@@ -305,7 +308,7 @@ func (a *Admin) addQueue(ctx context.Context, r *Request, rec *engine.Record) er
 	if err != nil {
 		return err
 	}
-	r.blocked(slices.Contains(notRunning, queueID))
+	r.blocked(slices.Contains(notRunning, queueID), a.now())
 	return a.explainWait(ctx, r, rec)
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/step"
@@ -21,6 +22,9 @@ type Saga struct {
 
 	// Status is RUNNING, COMPLETED, UNDOING, UNDONE or UNDO_FAILED.
 	Status string `json:"status"`
+
+	// SettledByHand reports that the status is UNDO_FAILED, but an operator has settled every failed undo.
+	SettledByHand bool `json:"settled_by_hand,omitempty"`
 
 	Caller string        `json:"caller"`
 	Key    retrytype.Key `json:"key"`
@@ -60,7 +64,7 @@ var sagaStatuses = []string{step.Running, step.Undoing, step.UndoFailed, step.Co
 // Sagas lists the sagas with a status, newest first. status is as in [Saga] or ANY, and defaults to RUNNING.
 // Filter.Name selects the name of a saga, and Contains searches the ID, caller and key.
 //
-// A saga is listed once [retryproof.Client.Run] has picked it up, and until it expires. It stays under
+// The sagas that [retryproof.Client.Run] has not picked up yet come first, oldest first. A saga stays under
 // UNDO_FAILED while an owed undo is called again. To stop one, submit [Cancel] with its ID.
 func (a *Admin) Sagas(ctx context.Context, status string, f Filter) (Page[Saga], error) {
 	status = strings.ToUpper(cmp.Or(status, step.Running))
@@ -92,14 +96,107 @@ func (a *Admin) Sagas(ctx context.Context, status string, f Filter) (Page[Saga],
 
 		position := cursorAt(at)
 		position.Name = saga.Name // for Filter.Name
+
+		// A saga that is picked up during the scan is read twice.
+		listed := func(other Saga) bool { return other.ID == saga.ID }
+		if !slices.Contains(statuses, saga.Status) || slices.ContainsFunc(p.Items, listed) {
+			return p.pass(position)
+		}
 		return p.offer(saga, position, candidate{
 			ids:   []string{string(saga.ID), string(saga.Key), saga.Caller},
 			owner: ownerOf(root),
 		})
 	}
-	err = engine.EachSaga(ctx, a.service.DB, a.service.Name, statuses, p.last.position(), offer)
-	return p.Page, err
+
+	if f.After == "" || p.last.Stage == scheduler.Waiting {
+		if err := a.addNewSagas(ctx, p, offer); err != nil {
+			return p.Page, err
+		}
+	}
+	if p.Next == "" {
+		if err := engine.EachSaga(ctx, a.service.DB, a.service.Name, statuses, p.last.position(), offer); err != nil {
+			return p.Page, err
+		}
+	}
+
+	for i, saga := range p.Items {
+		if p.Items[i].SettledByHand, err = a.isSettled(ctx, saga.ID, saga.Status); err != nil {
+			return p.Page, err
+		}
+	}
+	return p.Page, nil
 }
+
+// addNewSagas offers the sagas that no worker has picked up, as while their queues are paused. The index
+// by status lacks those. The page's cursor has the stage "waiting" until it has passed them all.
+func (a *Admin) addNewSagas(ctx context.Context, p *pager[Saga], offer func(*engine.Record, scheduler.Cursor) bool) error {
+	queues, err := a.service.Queues(ctx)
+	if err != nil {
+		return err
+	}
+	survey := engine.Survey{Service: a.service.Name, Names: sagaNames(queues), After: p.last.position()}
+	if len(survey.Names) == 0 {
+		return nil
+	}
+
+	p.stage = scheduler.Waiting
+	_, err = survey.Run(ctx, engine.WithoutInputs(a.service.DB), func(root *engine.Record, at scheduler.Cursor) scheduler.Visit {
+		if !offer(root, at) {
+			return scheduler.Stop
+		}
+		return scheduler.Wanted
+	})
+	p.stage, p.last = "", cursor{}
+	return err
+}
+
+// sagaNames returns the sorted names of the queues that hold the sagas' own records.
+func sagaNames(queues []*control.Queue) (names []string) {
+	for _, q := range queues {
+		if q.Member.Kind == "saga" && q.Name == q.Member.Group {
+			names = append(names, q.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// onlyStartsSaga reports whether rec is a saga's own record, on its way to a worker. The saga's current
+// step stands for it in lists and counts.
+func onlyStartsSaga(rec *engine.Record, stage scheduler.State) bool {
+	return rec.SagaStatus != "" && stage != scheduler.Retrying && !needsOperator(stage)
+}
+
+// isSettled reports whether an operator has settled every failed undo of a saga. Only the undos store that.
+func (a *Admin) isSettled(ctx context.Context, id retrytype.ID, status string) (bool, error) {
+	if status != step.UndoFailed {
+		return false, nil
+	}
+	root, err := engine.ReadRecord(ctx, a.service.DB, id)
+	if err != nil || root == nil {
+		return false, err
+	}
+
+	var r Request
+	err = a.addSaga(ctx, &r, root)
+	return r.SettledByHand, err
+}
+
+// markSettled sets SettledByHand for the sagas in a list.
+func (a *Admin) markSettled(ctx context.Context, list []Request) error {
+	for i, r := range list {
+		settled, err := a.isSettled(ctx, r.ID, r.SagaStatus)
+		if err != nil {
+			return err
+		}
+		if settled {
+			list[i].SettledByHand, list[i].Reason = true, settledReason
+		}
+	}
+	return nil
+}
+
+const settledReason = "An undo had failed, and an operator has settled it by hand."
 
 // SagaStatuses returns the choices of the filter for sagas.
 func (*view) SagaStatuses() []string { return append([]string{anyStatus}, sagaStatuses...) }
@@ -158,7 +255,7 @@ func (a *Admin) foldSteps(ctx context.Context, results []Request, matches func(r
 			folded = append(folded, saga)
 		}
 	}
-	return folded, nil
+	return folded, a.markSettled(ctx, folded)
 }
 
 // isStep reports whether rec is a step or an undo of a saga.
@@ -248,24 +345,21 @@ func (a *Admin) addSaga(ctx context.Context, r *Request, rec *engine.Record) err
 			SettledByHand: record.SettledByHand,
 		})
 	}
+
+	unsettled := func(each SagaStep) bool { return each.Undo && each.State != engine.Succeeded && !each.SettledByHand }
+	r.Saga.SettledByHand = status == step.UndoFailed && !slices.ContainsFunc(r.Saga.Steps, unsettled)
 	if rec.SagaStatus != "" {
 		r.Next = nextForSaga(r.Saga)
 	}
-	if rec.SagaStatus != "" && r.Saga.settledByHand() {
-		r.Reason = "An undo had failed, and an operator has settled it by hand."
+	if rec.SagaStatus != "" && r.Saga.SettledByHand {
+		r.SettledByHand, r.Reason = true, settledReason
 	}
 	return nil
 }
 
-// settledByHand reports whether some undos of s have failed, and an operator has settled them all.
-func (s *Saga) settledByHand() bool {
-	unsettled := func(each SagaStep) bool { return each.Undo && each.State != engine.Succeeded && !each.SettledByHand }
-	return s.Status == step.UndoFailed && !slices.ContainsFunc(s.Steps, unsettled)
-}
-
 // SagaStatus returns the word for where a saga stands.
-func (*view) SagaStatus(s *Saga) string {
-	if s.settledByHand() {
+func (*view) SagaStatus(s Saga) string {
+	if s.SettledByHand {
 		return settledStatus
 	}
 	return s.Status

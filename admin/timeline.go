@@ -317,6 +317,9 @@ func milestoneOf(e Evidence) milestone {
 }
 
 func endOf(r Request) milestone {
+	if r.SettledByHand && r.SagaStatus != "" {
+		return milestone{Title: "Ended", Detail: r.Reason, At: r.FinishedAt}
+	}
 	r.SettledByHand = false // that came later, and has its own entry
 	m := milestone{Title: label(statusOf(r)), At: r.FinishedAt, Error: r.LastError}
 	switch {
@@ -333,12 +336,12 @@ const settledStatus = "settled-by-hand"
 // statusOf returns the one word for where r stands.
 func statusOf(r Request) string {
 	switch {
+	case r.SettledByHand:
+		return settledStatus
 	case r.SagaStatus != "":
 		return r.SagaStatus
 	case r.Owed:
 		return "owed"
-	case r.SettledByHand:
-		return settledStatus
 	case r.Stage == "" || r.Stage == string(engine.StageFinished):
 		return string(r.State)
 	}

@@ -55,7 +55,7 @@ func (a *Admin) findWork(ctx context.Context, target string) (Request, error) {
 	r := a.requestOfWork(q, e)
 	r.Input = codec.Display(e.Input)
 	r.Evidence = evidenceOf(e.History)
-	r.blocked(false)
+	r.blocked(false, a.now())
 	return r, nil
 }
 
@@ -148,12 +148,15 @@ func (a *Admin) work(ctx context.Context, stage string, f Filter, inputs bool) (
 	list.inputs = inputs
 
 	for _, p.stage = range stages[max(0, slices.Index(stages, p.last.Stage)):] {
-		if err := a.addStage(ctx, p, list); err != nil || p.Next != "" {
+		if err := a.addStage(ctx, p, list); err != nil {
 			return p.Page, err
+		}
+		if p.Next != "" {
+			break
 		}
 		p.last, p.ahead = cursor{}, ""
 	}
-	return p.Page, nil
+	return p.Page, a.markSettled(ctx, p.Items)
 }
 
 // workList describes what [Admin.Work] lists.
@@ -208,8 +211,8 @@ func (a *Admin) addOperations(ctx context.Context, p *pager[Request], stage sche
 		r := a.requestOfOperation(rec)
 		r.Queue = control.QueueID(operationKind, rec.Name)
 		r.Paused = paused[r.Queue]
-		r.blocked(false)
-		return r, r.Stage == string(stage)
+		r.blocked(false, a.now())
+		return r, r.Stage == string(stage) && !onlyStartsSaga(rec, stage)
 	}
 
 	mayBeBacklog := stage == scheduler.Waiting || stage == scheduler.Scheduled || stage == scheduler.Retrying

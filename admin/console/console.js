@@ -70,7 +70,7 @@ function inUse(node) {
   if (!selection.isCollapsed && selection.containsNode(node, true)) return true;
   if (!(node instanceof Element)) return false;
 
-  // A field named "contains" hides that method of its form.
+  // An extension's field may be named "contains", which hides that method of its form.
   const marks = ':active, input:checked, details[open]';
   return Node.prototype.contains.call(node, document.activeElement) || node.matches(marks) || node.querySelector(marks) !== null;
 }
@@ -107,12 +107,23 @@ function patchPart(old, fresh) {
   return current;
 }
 
-const phaseOf = (page) => page.getElementById('decisions')?.dataset.phase;
+const phaseOf = (page, id) => page.getElementById(id)?.dataset.phase;
+
+// The buttons change with each attempt, so the reason is kept. So is the time at which the page was
+// shown, because the operator's check at the provider is no newer than that.
+function replaceButtons(old, fresh) {
+  const focused = old.contains(document.activeElement) ? document.activeElement.id : '';
+  for (const name of ['reason', 'shown']) fresh.elements[name].value = old.elements[name].value;
+  old.replaceWith(fresh);
+  document.getElementById(focused)?.focus({ preventScroll: true });
+}
 
 function update(fresh) {
   // Once the work has moved on, its forms are wrong, even if the operator is filling one in.
-  const movedOn = phaseOf(fresh) !== phaseOf(document);
+  const changed = (id) => phaseOf(fresh, id) !== phaseOf(document, id);
+  const movedOn = changed('decisions');
   if (movedOn) document.getElementById('decisions').replaceWith(fresh.getElementById('decisions'));
+  else if (changed('buttons')) replaceButtons(document.getElementById('buttons'), fresh.getElementById('buttons'));
 
   const { scrollLeft } = document.getElementById('nav');
   let current = true;

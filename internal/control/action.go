@@ -62,6 +62,9 @@ type Action struct {
 	// Command is shared by the actions that are submitted together, or nil for a single one. It is not stored.
 	Command *Command
 
+	// OneStep tells [Service.Audit] that the action cannot be partly done. It is not stored.
+	OneStep bool
+
 	service string
 
 	// seen is the target operation when this action was submitted. It is not stored.

@@ -6,11 +6,13 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -41,7 +43,8 @@ func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error 
 	err := run()
 	// Any error other than invalid input may have come after run did part of its work. The action is
 	// then stored as Unconfirmed instead of Failed.
-	a.unsure = err != nil && retrytype.CodeOf(err) != retrytype.CodeInvalid
+	rejected := a.OneStep && retrytype.OutcomeOf(err) == retrytype.NotDone
+	a.unsure = err != nil && retrytype.CodeOf(err) != retrytype.CodeInvalid && !rejected
 	s.saveEnded(ctx, a, detail, err)
 	return err
 }
@@ -179,7 +182,29 @@ func (s *Service) cancelJob(ctx context.Context, a *Action) (string, error) {
 	if err != nil || !deleted {
 		return "", err
 	}
-	return inputWarning, nil
+	return strings.TrimSuffix(inputWarning+"; "+s.afterCancel(ctx, a), "; "), nil
+}
+
+// afterCancel returns the warning for a job that a has canceled. It reads the record again, because an
+// attempt may have begun since the operator saw it.
+func (s *Service) afterCancel(ctx context.Context, a *Action) string {
+	rec, err := engine.FindRecord(ctx, s.DB, s.Name, retrytype.ID(a.Target))
+	if err != nil || rec == nil {
+		return "an attempt that is running may still take effect"
+	}
+	return CancelWarning(rec)
+}
+
+// CancelWarning returns what the cancel of the job rec has not prevented, or "" if it was never attempted.
+func CancelWarning(rec *engine.Record) string {
+	attempts := rec.Timeline() // empty after a single attempt without an error
+	switch {
+	case len(attempts) > 0 && attempts[len(attempts)-1].End == scheduler.EndError:
+		return "an earlier attempt returned an error, but may have taken effect"
+	case rec.Tries > 0:
+		return "an attempt was running at the time of the cancel, and may still take effect"
+	}
+	return ""
 }
 
 // callJobAgain carries out a queued CallAgain. Only jobs get here, because the action has not kept the
@@ -232,6 +257,9 @@ func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 	var warnings []string
 	if mayDuplicate || a.seen.MayHaveBeenReopened(loss.End()) {
 		warnings = append(warnings, "an earlier call may have taken effect, so this one may be a duplicate")
+	}
+	if deadline := a.seen.Deadline(); !deadline.IsZero() {
+		warnings = append(warnings, "its deadline, "+deadline.UTC().Format(time.RFC3339)+", no longer applies")
 	}
 	if hasRun && !stored.Runs(manifest.Operation, a.Name, s.Clock.Now()) {
 		warnings = append(warnings, stoppedWarning)

@@ -57,7 +57,8 @@ type Finding struct {
 // FailureCause is the part of a failed record's Result that only operators see. It is stored beside the
 // fields of retryproof.Failure, because a finished record keeps no error in its timeline.
 type FailureCause struct {
-	Cause string `json:"cause,omitempty"`
+	Cause    string    `json:"cause,omitempty"`
+	Deadline time.Time `json:"deadline,omitzero"` // set if the work has expired
 }
 
 func (f Finding) decisive() bool { return f.State.Final() && f.Mismatch == "" }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"encoding/json"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/restore"
@@ -30,6 +31,19 @@ func (rec *Record) NextAttemptAt() time.Time {
 		return time.Time{}
 	}
 	return rec.NextAt
+}
+
+// Deadline returns when unfinished work expires, or when failed work has expired. It returns zero if
+// there is no such time.
+func (rec *Record) Deadline() time.Time {
+	var stored FailureCause
+	if rec.State == Failed && json.Unmarshal(rec.Result, &stored) == nil {
+		return stored.Deadline
+	}
+	if rec.GivenUp() {
+		return time.Time{}
+	}
+	return rec.GiveUpAt
 }
 
 const hintNewRequest = "record its outcome, and make a new request if the effect is still wanted"

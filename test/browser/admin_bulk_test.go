@@ -75,10 +75,10 @@ func TestAdmin_CancelsOneTenantAndShowsTheTotals(t *testing.T) {
 	if got := p.question("all-cancel"); !strings.HasSuffix(got, "This covers 3 items: 3 of “tenant-1”.") {
 		t.Errorf("for the text: got the question %q", got)
 	}
-	p.navigateBy(`document.querySelector('.filters [name=contains]').value = 'tenant', filter.click()`)
+	p.navigateBy(`document.querySelector('.filters [name=text]').value = 'tenant', filter.click()`)
 	p.await(`document.getElementById('nothing') && !document.getElementById('all-cancel')`)
 
-	p.navigateBy(`document.querySelector('.filters [name=contains]').value = '', caller.value = 'tenant-1', filter.click()`)
+	p.navigateBy(`document.querySelector('.filters [name=text]').value = '', caller.value = 'tenant-1', filter.click()`)
 	p.inspect("work")
 	p.press(`[name=target]`)
 	if got := p.question("cancel"); !strings.HasSuffix(got, "This covers 1 item: 1 of “tenant-1”.") {

@@ -140,7 +140,7 @@ func TestConsole_OpensOnLatestPaymentsAndFindsAnOrder(t *testing.T) {
 			"Payments,Outcome unknown,1043,Paid,1042,Paid,1041")
 
 		p.searchFor("contains", "1042")
-		p.wantPage("order-"+name, `#contains[value="1042"]`, `texts('main a[href^="payment?"]')[0]`, "USD 30.00 for order 1042")
+		p.wantPage("order-"+name, `#search-text[value="1042"]`, `texts('main a[href^="payment?"]')[0]`, "USD 30.00 for order 1042")
 		p.follow(`main a[href^="payment?"]`)
 		p.wantPage("timeline-"+name, "#history", `[texts('#status'), texts('#history b').slice(0, 2), texts('#amounts b')]`,
 			"Paid,Payment requested,Charged USD 30.00,Net USD 30.00")

@@ -201,7 +201,7 @@ func TestAdmin_TellsTheStoryOfEachKindOfWork(t *testing.T) {
 		{"order-1190", "Check with the provider."},
 		{"cart-7", `The step "refund" needs you.`},
 	} {
-		p.do(chromedp.SendKeys(chromedp.CSS("#contains"), story.search+kb.Enter))
+		p.do(chromedp.SendKeys(chromedp.CSS("#search-text"), story.search+kb.Enter))
 		p.await(fmt.Sprintf(`location.search === %q && document.querySelector('a.open')`, "?contains="+url.QueryEscape(story.search)))
 		p.do(chromedp.SendKeys(chromedp.CSS("a.open"), kb.Enter))
 		p.inspect("request")

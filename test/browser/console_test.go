@@ -113,7 +113,7 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 	}
 	p.assert(`document.querySelectorAll('#nav a').length <= 10 && document.querySelectorAll('[type=search]').length === 1`)
 
-	p.do(chromedp.SendKeys(chromedp.CSS("#contains"), "tap-1"+kb.Enter))
+	p.do(chromedp.SendKeys(chromedp.CSS("#search-text"), "tap-1"+kb.Enter))
 	p.inspect("search")
 	p.follow("a[href^='payment?id=']")
 	p.inspect("payment")
@@ -308,7 +308,7 @@ func TestConsole_AnswersSupportsQuestions(t *testing.T) {
 		p.wantPage("refund-failed-"+name, "#refund_failed[aria-current]", `/USD 18.00.*insufficient funds/.test(texts('#found .state'))`, "true")
 
 		p.searchFor("contains", "1041")
-		p.wantPage("found-"+name, `#contains[value="1041"]`, `texts('main a[href^="payment?"]')[0]`, "USD 30.00 for order 1041")
+		p.wantPage("found-"+name, `#search-text[value="1041"]`, `texts('main a[href^="payment?"]')[0]`, "USD 30.00 for order 1041")
 		p.follow(`main a[href^="payment?"]`)
 		p.await(`/payment.succeeded.*404/.test(document.querySelector('[data-notice=shop_webhook]')?.textContent)`)
 		p.wantPage("facts-"+name, "#amounts", `texts('#amounts')`, "Charged USD 30.00 · Refunded USD 5.00 · Net USD 25.00")

@@ -119,7 +119,7 @@ func (t table[T]) print(c *Command, out cli.Output, page admin.Page[T]) error {
 
 	err := w.Flush()
 	if page.Skipped {
-		fmt.Fprintln(out.Stderr, "part of a queue was not read, so more may match; 'admin search' reads every record")
+		fmt.Fprintln(out.Stderr, "part of a queue or a list was not read, so more may match; 'admin search' reads every job and operation")
 	}
 	if page.Next != "" {
 		fmt.Fprintln(out.Stderr, "for the next page, add --after", clip.Line(page.Next))

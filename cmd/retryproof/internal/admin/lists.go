@@ -24,7 +24,7 @@ var (
 	requests = table[admin.Request]{
 		[]any{"id", "state", "operation", "caller", "since", "ended", "last error"},
 		func(r admin.Request) []any {
-			state := cmp.Or(r.SagaStatus, string(r.State), r.Stage)
+			state := cmp.Or(r.SagaStatus, string(r.State), r.Stage) + settled(r.SettledByHand)
 			return []any{string(r.ID), state, r.Operation, r.Caller, stamp(r.CreatedAt), stamp(r.FinishedAt), r.LastError}
 		},
 	}
@@ -51,7 +51,7 @@ var (
 	sagas = table[admin.Saga]{
 		[]any{"id", "saga", "status", "caller", "started", "ended"},
 		func(s admin.Saga) []any {
-			return []any{string(s.ID), s.Name, s.Status, s.Caller, stamp(s.StartedAt), stamp(s.EndedAt)}
+			return []any{string(s.ID), s.Name, s.Status + settled(s.SettledByHand), s.Caller, stamp(s.StartedAt), stamp(s.EndedAt)}
 		},
 	}
 	conflicts = table[admin.Conflict]{
@@ -61,13 +61,13 @@ var (
 		},
 	}
 	deadLetters = table[admin.DeadLetter]{
-		[]any{"id", "from", "type", "attempts", "since", "reason"},
+		[]any{"id", "from", "type", "group", "attempts", "since", "reason"},
 		func(d admin.DeadLetter) []any {
 			from := cmp.Or(d.Subscription, "outbox")
 			if d.Topic != "" {
 				from += " (topic " + d.Topic + ")"
 			}
-			return []any{d.ID, from, d.Type, d.Attempts, stamp(d.At), d.Reason}
+			return []any{d.ID, from, d.Type, d.Group, d.Attempts, stamp(d.At), d.Reason}
 		},
 	}
 	actions = table[admin.Action]{
@@ -81,6 +81,13 @@ var (
 		},
 	}
 )
+
+func settled(byHand bool) string {
+	if byHand {
+		return " (settled by hand)"
+	}
+	return ""
+}
 
 type filter struct {
 	Name     string `help:"Take only items of this operation, saga or subscription, or for 'admin work' and dead letters this queue. group/NAME takes all work of a saga or a notifier."`

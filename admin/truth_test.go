@@ -1,0 +1,146 @@
+package admin_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
+	"github.com/retryproof/retryproof/store"
+)
+
+func TestCancel_OfAJobSaysWhatItHasNotPrevented(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		failures int
+		running  bool
+		want     string
+	}{
+		{0, false, ""},
+		{1, false, "may have taken effect"},
+		{0, true, "may still take effect"},
+		{2, true, "may still take effect"},
+	} {
+		s := newShop(t)
+		var id, detail string
+		cancel := func() { detail = s.submit(s.Admin, command(admin.Cancel, id), admin.Done).Detail }
+		runs := 0
+		id = s.startMail(must(retryproof.DefineJob(s.client, "mail", func(context.Context, mail) error {
+			if runs++; runs > c.failures {
+				cancel()
+			}
+			return errTimeout
+		})))
+
+		s.runMail(c.failures)
+		if c.running {
+			s.runMail(1)
+		} else {
+			cancel()
+		}
+		if !strings.HasSuffix(detail, c.want) || (detail == "") != (c.want == "") {
+			t.Errorf("%+v: got the detail %q", c, detail)
+		}
+		equal(t, "the page says so", strings.Contains(s.request(id).Next.Text, c.want), true)
+	}
+}
+
+func TestSagas_ListsEachOnceWhetherOrNotItWasPickedUp(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	wait := saga.Sleep[store.DB]("wait", func(int) time.Time { return s.clock.Now().Add(day) })
+	checkout := must(saga.Define(s.client, "checkout", wait))
+	for i := range 8 {
+		equal(t, "Start", s.client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			_, err := checkout.Start(ctx, tx, scope(fmt.Sprint("buyer-", i%3), fmt.Sprint(i)), i)
+			return err
+		}), nil)
+		if i == 3 {
+			s.step("recover:checkout")
+		}
+	}
+
+	for status, want := range map[string]int{"RUNNING": 8, "ANY": 8, "COMPLETED": 0} {
+		list := func(ctx context.Context, f admin.Filter) (admin.Page[admin.Saga], error) {
+			return s.Sagas(ctx, status, f)
+		}
+		ids := map[retrytype.ID]bool{}
+		listed := all(s, list, admin.Filter{})
+		for _, each := range listed {
+			ids[each.ID] = true
+		}
+		equal(t, status, [2]int{len(listed), len(ids)}, [2]int{want, want})
+	}
+	equal(t, "unfinished work", len(s.work(s.Admin, "", admin.Filter{})), 8)
+}
+
+func TestSearch_ClaimsTheEndOnlyIfItHasReadEveryKindOfRecord(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.unknown("ann", "k1")
+	var events []retryproof.Event
+	for i := range 11 { // one more than a search shows
+		events = append(events, retryproof.Event{ID: fmt.Sprint("e", i), Type: "paid", Group: "ann", Body: []byte(`{}`)})
+	}
+	s.deadLetters(events...)
+
+	const claim = "reached the end"
+	equal(t, "complete", s.shows("search?contains=k1", claim), true)
+	equal(t, "too many dead letters", s.shows("search?contains=ann", claim), false)
+	equal(t, "by caller", s.shows("search?caller=ann", claim), false)
+
+	broken := admin.Extension{Name: "orders", Search: func(context.Context, string) ([]admin.Item, error) { return nil, errTimeout }}
+	w := send(must(s.Handler(withPages(broken))), "GET /search?contains=k1", "")
+	equal(t, "an extension has failed", strings.Contains(w.Body.String(), claim), false)
+}
+
+func TestFilter_TrimsTheCallerButNotToNothing(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.unknown("ann", "k1")
+	equal(t, "padded", s.shows("work?caller=+ann+", id), true)
+	equal(t, "blank", s.shows("work?caller=+", id), false)
+}
+
+func TestProblem_KeepsIDsAndDropsTheLibrarysName(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	for message, want := range map[string]string{
+		"op_06r22 has been canceled":      "op_06r22 has been canceled.",
+		"operation/email is not paused":   "operation/email is not paused.",
+		"retryproof: the reply is absent": "</b> The reply is absent.",
+	} {
+		load := func(context.Context, url.Values) (any, error) {
+			return nil, retrytype.Reject(retrytype.CodeInvalid, message, nil)
+		}
+		h := must(s.Handler(withPages(admin.Extension{Name: "orders", Load: load})))
+		wantPage(t, send(h, "GET /orders", ""), http.StatusBadRequest, want)
+	}
+}
+
+func TestExtension_RequestThatHadNoEffectIsLoggedAsFailed(t *testing.T) {
+	t.Parallel()
+	rejected := retrytype.Reject(retrytype.CodeUnavailable, "nothing was refunded", nil)
+	for _, c := range []struct {
+		requests bool
+		err      error
+		want     admin.ActionStatus
+	}{
+		{true, rejected, admin.Failed},
+		{true, errors.New("timeout"), admin.Unconfirmed},
+		{false, rejected, admin.Unconfirmed}, // it may follow other work
+	} {
+		s := newShop(t)
+		run := func(context.Context, string, url.Values) (any, error) { return nil, c.err }
+		post(must(s.Handler(withPages(admin.Extension{Name: "refund", Run: run, Requests: c.requests}))), "refund", "reason=damaged")
+		equal(t, "status", all(s, s.Actions, admin.Filter{})[0].Status, c.want)
+	}
+}
