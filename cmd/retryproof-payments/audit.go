@@ -109,10 +109,12 @@ func report(a repair.AuditReport) auditReport {
 	disagree(quiet && a.DebitSum > a.RefundedSum, "merchants were debited more than buyers got back: %d debited, %d refunded", a.DebitSum, a.RefundedSum)
 
 	// There may be fewer notifications than ledger entries, because notifications expire, and a shop's
-	// payments have none. Only more notifications than entries is an error.
+	// payments have none. Only more notifications than entries is an error. A returned refund has a second
+	// notification, whose entry is an adjustment.
 	intents := a.NotificationsPending + a.NotificationsSent + a.NotificationsRejected
-	disagree(intents > a.Credits+a.Debits, "%d notifications for %d credits and %d debits in the ledger; expected at most one each",
-		intents, a.Credits, a.Debits)
+	disagree(intents > a.Credits+a.Debits+a.RefundsReturned,
+		"%d notifications for %d credits, %d debits and %d returned refunds; expected at most one each",
+		intents, a.Credits, a.Debits, a.RefundsReturned)
 
 	return r
 }
@@ -131,6 +133,7 @@ func (r auditReport) print(out cli.Output) {
 		{"credits", r.Credits},
 		{"credit total, minor currency units", r.CreditSum},
 		{"refunds SUCCEEDED", r.Refunds},
+		{"refunds returned by the bank", r.RefundsReturned},
 		{"refunds unresolved", r.RefundsOpen},
 		{"refund total, minor currency units", r.RefundedSum},
 		{"debits", r.Debits},

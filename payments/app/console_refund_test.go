@@ -72,6 +72,14 @@ func TestConsoleRefund_RejectionIsAuditedAsFailed(t *testing.T) {
 	w.wantProcessorBalance(3000)
 }
 
+func TestConsoleRefund_ThatCannotBeCheckedIsAuditedAsFailed(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.RateLimited, Always: true})
+	want(t, w.refundInConsole("form-1", "1000"), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
+	wantAction(t, listed[admin.Action](w, "actions")[0], admin.Failed)
+}
+
 func TestConsoleRefund_RunsOnlyAtMerchantsHome(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)

@@ -58,8 +58,8 @@ func (s *Server) confirmRefund(ctx context.Context, query url.Values) (any, erro
 	return &refundPage{formatter: s.formatter(), Payment: d, Shown: d.standing.Snapshot()}, nil
 }
 
-// submitRefund handles the confirmed form. The audit log marks an action as failed only after
-// CodeInvalid, so the rejections that have moved no money get that code.
+// submitRefund handles the confirmed form. The audit log marks an action as failed only if its error
+// shows that it had no effect, so the rejections that have moved no money become CodeInvalid.
 func (s *Server) submitRefund(ctx context.Context, actor string, input url.Values) (any, error) {
 	// A double click cancels the first request, which must still finish.
 	ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(ctx), s.deadline+payments.RecoveryTimeout)
@@ -179,7 +179,8 @@ func (s *Server) checkOrder(ctx context.Context, p payments.Payment, operator, s
 		return err
 	}
 	if err != nil {
-		return errs.Unavailable("nothing was refunded, because the order could not be checked at the processor", err)
+		const message = "nothing was refunded, because the order could not be checked at the processor"
+		return retrytype.Reject(retrytype.CodeUnavailable, message, err)
 	}
 
 	// With shown, the refund's transaction finds any change of the amounts, and describes it.

@@ -33,6 +33,8 @@ type AuditReport struct {
 	// RefundsByState counts refunds by state, and RefundedSum is the sum of the SUCCEEDED ones.
 	RefundsByState map[retrytype.State]int64 `json:"-"`
 	RefundedSum    int64                     `json:"refunded_sum"`
+	// RefundsReturned counts the SUCCEEDED refunds that the bank has returned since.
+	RefundsReturned int64 `json:"refunds_returned"`
 
 	// AdjustmentSum is the signed sum of all [payments.Adjustment] amounts (disputes, external refunds and
 	// their reversals), and AdjustedSum is the sum of their postings to merchant accounts. The two
@@ -75,8 +77,11 @@ func Audit(ctx context.Context, db store.DB) (AuditReport, error) {
 
 	r := auditor{db: db, client: client, admin: admin.New(client)}
 	report := AuditReport{ByState: map[retrytype.State]int64{}, RefundsByState: map[retrytype.State]int64{}}
+
+	// Read each effect before its cause. A payment that is made meanwhile then looks unfinished, and
+	// not like a credit without a payment, or a notification without a credit.
 	for _, step := range []func(context.Context, *AuditReport) error{
-		r.auditStates, r.auditAmounts, r.auditJournal, r.auditBacklog, r.auditMissingRecords,
+		r.auditBacklog, r.auditJournal, r.auditAmounts, r.auditStates, r.auditMissingRecords,
 	} {
 		if err := step(ctx, &report); err != nil {
 			return AuditReport{}, err
@@ -121,6 +126,9 @@ func (r auditor) auditAmounts(ctx context.Context, report *AuditReport) error {
 		reserved[refund.PaymentID] += refund.Reserved()
 		if refund.State == retrytype.StateSucceeded {
 			report.RefundedSum += refund.Amount
+		}
+		if refund.Reversed() {
+			report.RefundsReturned++
 		}
 		return true
 	})

@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { cents, dollars } from './static/money.js';
 import { plain } from './static/plain.js';
 import { isRefund, formatTimes, paymentOf, countNotes, describeOrder, judge, sumHops, formatActivity, describe, describeLate, describeResolved, shortKey, summarize } from './static/messages.js';
+import { refundButton } from './static/order.js';
 
 test('cents parses dollars without rounding', () => {
   for (const [text, want] of [['30.00', 3000], ['30', 3000], ['30.5', 3050], ['0.50', 50], ['1.15', 115], [' $8,07 ', 807], ['999999.99', 99_999_999]]) {
@@ -43,6 +44,22 @@ test('every status check outcome has a message', () => {
   assert.match(describeResolved({ outcome: 'declined', entry }), /^No: .* new key\.$/);
   for (const reason of ['status 202', 'in-progress', 'timeout', 'network', 'offline', 'not-sent', 'unauthorized', 'status 500', 'not-found']) {
     assert.match(describeResolved({ outcome: 'pending', reason, entry }), /key is kept.*again/, reason);
+  }
+});
+
+test('the refund button covers every state of a refund that the API sends', () => {
+  const own = { state: 'done', response: { body: { id: 'ref_1' } } };
+  for (const [state, refunded, ofOthers, ofOwn] of [
+    ['PROCESSING', 3000, 'Refund pending', 'Refund pending'],
+    ['SUCCEEDED', 3000, 'Refunded', 'Refunded'],
+    ['SUCCEEDED', 1000, 'Refund $20.00', 'Partly refunded'],
+    ['REVERSED', 0, 'Refund $30.00', 'Refund returned'],
+    ['FAILED', 0, 'Refund $30.00', 'Not refunded'],
+    ['VOID', 0, 'Refund $30.00', 'Refund $30.00'],
+  ]) {
+    const entry = { ...own, state: { FAILED: 'declined', VOID: 'void' }[state] ?? 'done' };
+    const label = (by) => refundButton({ amount: 3000, refunded }, [{ id: 'ref_1', state }], by).label;
+    assert.deepEqual([label(), label(entry)], [ofOthers, ofOwn], state);
   }
 });
 

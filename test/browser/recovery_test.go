@@ -247,7 +247,7 @@ func TestRefund_LostResponseRefundsOnce(t *testing.T) {
 	p.await(`document.getElementById('refund').disabled && document.getElementById('refund').textContent === 'Refunded'`)
 	p.await(`document.activeElement.id === 'status'`)
 	p.await(`document.querySelector('#refunds li').textContent.startsWith('Refund $30.00SUCCEEDED')`)
-	p.await(`[...document.querySelectorAll('#journal .badge')].map((b) => b.textContent).join() === 'refunded,paid'`)
+	p.await(`[...document.querySelectorAll('#journal .badge')].map((b) => b.textContent).join() === 'refund sent,paid'`)
 	if got, err := evaluate[int](p, `document.querySelectorAll('#hops tbody tr').length`); got != 7 || err != nil {
 		t.Errorf("%d hops, want 7 (%v)", got, err)
 	}

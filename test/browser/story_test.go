@@ -250,3 +250,31 @@ func TestPages_LinkToEachOther(t *testing.T) {
 	p.follow(`a[href="/"]`)
 	p.await(`document.getElementById('pay') !== null`)
 }
+
+func TestStory_ShowsOnlyWhatTheBranchHasRun(t *testing.T) {
+	t.Parallel()
+	p := openTab(t, startServer(t).URL+"/story")
+	p.awaitStory("main")
+	for branch, want := range map[string]string{
+		"R":      "Card,Merchant,Notifications", // its zero is a lost notification
+		"naive":  "Card",
+		"S-main": "Card",
+		"window": "Notifications",
+		"email":  "",
+	} {
+		p.choose(branch)
+		p.wantPage("story-facts-"+branch, "#count", `texts('#count dt')`, want)
+	}
+
+	const showsResult = `document.getElementById('figures').checkVisibility()`
+	p.run(`document.getElementById('c-deadline').value = 'soon', branch.value = 'X', branch.dispatchEvent(new Event('change'))`)
+	p.await(`trouble.textContent.includes('soon')`)
+	p.assert(`!` + showsResult + ` && moral.textContent === ''`)
+	p.screenshot("story-not-run")
+
+	p.run(`window.working = fetch, window.fetch = () => Promise.reject(new TypeError('Failed to fetch'))`)
+	p.click("defaults")
+	p.await(`trouble.textContent.includes('cannot be reached')`)
+	p.run(`window.fetch = working`)
+	p.await(showsResult + ` && trouble.textContent === ''`)
+}

@@ -63,7 +63,11 @@ export function describe(result) {
   return `No final response (${result.reason}). The key is kept. Tap again to retry safely.`;
 }
 
+/** Describes a refund that has come back from the buyer's bank. */
+export const describeReturned = ({ amount }) => `Your bank returned the refund of ${dollars(amount)}, so you have not received it.`;
+
 function describeRefund({ outcome, body, replayed, reason, code, status }) {
+  if (body?.state === 'REVERSED') return describeReturned(body);
   const money = Number.isSafeInteger(body?.amount) ? dollars(body.amount) : 'the money';
   switch (outcome) {
     case 'done': return replayed

@@ -1,8 +1,8 @@
 // Tracks the displayed order on the server. The journal cannot tell how often an order was paid: it
 // lacks the keys of other devices, and those that were cleared.
 
-import { sumHops } from '/messages.js';
-import { dollars } from '/money.js';
+import { sumHops } from './messages.js';
+import { dollars } from './money.js';
 
 const MAX_TABLES = 10; // an order with more payments has no summed path
 
@@ -12,20 +12,29 @@ export function following(id) {
   return m ? `${m[1]}${Number(m[2]) + 1}` : `${id}-2`;
 }
 
-/** Returns how much of a payment's amount is left to refund. Refunds that are pending count. */
-export function leftToRefund(amount, refunds = []) {
-  return refunds.filter((r) => r.state !== 'FAILED' && r.state !== 'VOID').reduce((left, r) => left - r.amount, amount);
-}
+/** Returns how much is left to refund, given the response of GET /payments/{id}. Its sum of refunds includes pending ones. */
+export const leftToRefund = ({ amount, refunded = 0, disputed = 0 }) => amount - refunded - disputed;
 
-/** Returns the state of the button "Refund". own is the journal's entry for the phone's refund, if it has one. */
-export function refundButton(amount, refunds, own) {
-  const label = { done: 'Refunded', declined: 'Not refunded', pending: 'Refund again' }[own?.state];
-  if (label) return { label, enabled: own.state === 'pending' };
+/** Returns the server's record of the refund that a journal entry has made, if it is among refunds. */
+export const refundMadeBy = (entry, refunds = []) => refunds.find((r) => r.id === entry?.response?.body?.id);
 
-  const left = leftToRefund(amount, refunds);
-  if (left > 0) return { label: `Refund ${dollars(left)}`, enabled: true };
-  const pending = refunds.some((r) => r.state === 'PENDING' || r.state === 'UNKNOWN');
-  return { label: pending ? 'Refund pending' : 'Refunded', enabled: false };
+/**
+ * Returns the state of the button "Refund". own is the journal's entry for the phone's refund, if it has one.
+ * Only the server can show that money was refunded, because a bank can return a refund after its success.
+ */
+export function refundButton(payment, refunds = [], own) {
+  const ended = (label) => ({ label, enabled: false });
+  const left = leftToRefund(payment);
+  const made = refundMadeBy(own, refunds);
+
+  if (own?.state === 'pending') return { label: 'Refund again', enabled: true };
+  if (left > 0 && !['done', 'declined'].includes(own?.state)) return { label: `Refund ${dollars(left)}`, enabled: true };
+  if (refunds.some((r) => r.state === 'PROCESSING')) return ended('Refund pending');
+  if (payment.refunded >= payment.amount) return ended('Refunded');
+  if (made?.state === 'REVERSED') return ended('Refund returned');
+  if (payment.refunded > 0) return ended('Partly refunded');
+  if (payment.disputed > 0) return ended('Disputed');
+  return ended(own?.state === 'done' ? 'Refund sent' : 'Not refunded');
 }
 
 /** Adds what only the phone can count to a hop table. */

@@ -17,14 +17,19 @@ let played; // {rows, steps, snapshots, draw, show} of the run that is shown
 let step = 1;
 let inFlight;
 let next; // playback timer
+let retry; // timer, while the server cannot be reached
+
+const RETRY_MS = 3000;
+const UNREACHABLE = 'The server cannot be reached. This page keeps trying.';
 
 class ApiError extends Error {}
 
 async function getJSON(path, signal) {
   const response = await fetch(path, { signal, cache: 'no-store' });
-  const body = await response.json().catch(() => ({}));
-  if (!response.ok) throw new ApiError(body.detail || `The server returned ${response.status}.`);
-  return body;
+  if (response.ok) return response.json();
+  const { detail } = await response.json().catch(() => ({}));
+  if (!detail && response.status >= 502) throw new Error('a proxy cannot reach the server');
+  throw new ApiError(detail || `The server returned ${response.status}.`);
 }
 
 const defaultOf = (p) => branches.find((b) => b.id === id)?.defaults?.[p.name] ?? p.default;
@@ -67,12 +72,21 @@ function readForm() {
 }
 
 // Shows an error in view: below the parameter that its message starts with, or else below the branch.
-function showError(error) {
+// The previous result goes, because it would seem to be that of the branch in the form.
+function showError(error, again) {
+  pause();
+  played = undefined;
+  at('story').classList.add('no-result');
+  at('moral').textContent = '';
+  if (!(error instanceof ApiError)) {
+    retry = setTimeout(again, RETRY_MS);
+    if (at('trouble').textContent === UNREACHABLE) return;
+  }
+
   const wrong = parameters.find((p) => error.message.startsWith(`${p.name} `) || error.message.startsWith(`${p.name}:`));
   const input = at(wrong ? `c-${wrong.name}` : 'branch');
   input.parentElement.after(at('trouble'));
-  at('trouble').textContent = error instanceof ApiError ? plain(error.message) : 'The server cannot be reached.';
-  if (!played) at('moral').textContent = '';
+  at('trouble').textContent = error instanceof ApiError ? plain(error.message) : UNREACHABLE;
   if (wrong) {
     input.setAttribute('aria-invalid', 'true');
     at('more').open = true;
@@ -83,11 +97,11 @@ function showError(error) {
 
 async function run() {
   inFlight?.abort();
+  clearTimeout(retry);
   const mine = new AbortController();
   inFlight = mine;
   at('story').setAttribute('aria-busy', 'true');
-  at('trouble').textContent = '';
-  at('moral').before(at('trouble'));
+  if (at('trouble').textContent !== UNREACHABLE) at('trouble').textContent = '';
   for (const input of document.querySelectorAll('[aria-invalid]')) input.removeAttribute('aria-invalid');
   const query = queryOf(id, changed);
   try {
@@ -98,7 +112,7 @@ async function run() {
     show(result, fix);
   } catch (error) {
     if (mine.signal.aborted) return;
-    showError(error);
+    showError(error, run);
   }
   if (inFlight === mine) at('story').setAttribute('aria-busy', 'false');
 }
@@ -118,6 +132,9 @@ async function fixOf(r, signal) {
 
 function show(r, fix) {
   pause();
+  at('story').classList.remove('no-result');
+  at('trouble').textContent = '';
+  at('moral').before(at('trouble'));
   at('branch').value = r.id;
   at('moral').textContent = r.moral;
   tables.figures(r, fix);
@@ -218,15 +235,20 @@ function listen() {
   });
 }
 
-try {
-  ({ branches, parameters } = await getJSON('/story/branches'));
+async function start() {
+  try {
+    ({ branches, parameters } = await getJSON('/story/branches'));
+  } catch (error) {
+    showError(error, start);
+    at('story').setAttribute('aria-busy', 'false');
+    return;
+  }
   changed = new Map([...changed].filter(([name]) => parameters.some((p) => p.name === name))); // without utm_source and the like
   drawBranches();
   drawConstants();
   fill();
   listen();
   await run();
-} catch (error) {
-  showError(error);
-  at('story').setAttribute('aria-busy', 'false');
 }
+
+await start();

@@ -23,15 +23,20 @@ export function figures(r, fix) {
   at('figures').append(panel(fix.failed ? undefined : 'safe', name, fix.figure, element('small', {}, fix.why ?? '')));
 }
 
+// A branch that leaves a component out has zeros for it, which would read as a lost effect.
+const simulates = (lines, actor) => lines.some((line) => line.where.startsWith(actor));
+const AFTER_RELAY = ['sends, messages', 'notification', 'shown, alerts'];
+
 // Balances are left to the snapshots and checks: a lost update can make a double credit look right.
 export function finalCount(r) {
   const several = (r.ways ?? []).length > 0;
   const credits = r.credits.filter((c) => c.amount > 0);
+  const relays = simulates(r.lines ?? [], 'relay');
   const facts = several ? [['Designs', grouped(r.ways.length)], ['Charged once', grouped(r.ways.filter((w) => w.charges.length === 1).length)]] : [
-    ['Card', count(r.charges.length, 'charge'), dollars(r.charged_total)],
-    ['Merchant', count(credits.length, 'credit'), dollars(credits.reduce((sum, c) => sum + c.amount, 0))],
-    ['Notifications', `${grouped(r.notifications.shown)} shown`, count(r.notifications.alerts, 'alert')],
-  ];
+    (r.charges.length > 0 || simulates(r.lines, 'PSP')) && ['Card', count(r.charges.length, 'charge'), dollars(r.charged_total)],
+    (credits.length > 0 || relays) && ['Merchant', count(credits.length, 'credit'), dollars(credits.reduce((sum, c) => sum + c.amount, 0))],
+    (r.notifications.alerts > 0 || relays) && ['Notifications', `${grouped(r.notifications.shown)} shown`, count(r.notifications.alerts, 'alert')],
+  ].filter(Boolean);
   at('count').replaceChildren(...facts.map(([name, value, beside = '']) => element('div', {},
     element('dt', {}, name), element('dd', {}, value, ' ', element('small', {}, beside)))));
 }
@@ -96,7 +101,8 @@ export function snapshot(placed, rows, n) {
   const heads = [before, last].filter(Boolean).map((s) => element('th', { scope: 'col' }, `${s.name}, at ${clock(s.snapshot.at)}`));
   at('snapshot').tHead.replaceChildren(element('tr', {}, element('td', {}), ...heads));
   const was = before && new Map(snapshotRows(before.snapshot));
-  body('snapshot').replaceChildren(...snapshotRows(last.snapshot).map(([name, value]) => {
+  const simulated = snapshotRows(last.snapshot).filter(([name]) => !AFTER_RELAY.includes(name) || simulates(rows, 'relay'));
+  body('snapshot').replaceChildren(...simulated.map(([name, value]) => {
     const tr = row(name, ...(was ? [was.get(name) ?? '–'] : []), value);
     if (was && was.get(name) !== value) tr.lastChild.className = 'changed';
     return tr;

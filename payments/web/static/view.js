@@ -23,7 +23,7 @@ export function write(e, value) {
 }
 
 const STATES = { pending: 'pending', done: 'paid', declined: 'declined', void: 'void', rejected: 'rejected' };
-const REFUND_STATES = { ...STATES, done: 'refunded', declined: 'not refunded' };
+const REFUND_STATES = { ...STATES, done: 'refund sent', declined: 'not refunded' };
 
 export function journal(entries) {
   if (!changed('journal', entries)) return;
@@ -72,7 +72,7 @@ function breakable(id) {
   return element('code', {}, ...id.split(/(?<=:)/).flatMap((part) => [part, element('wbr')]));
 }
 
-const FINAL = { SUCCEEDED: 'done', FAILED: 'declined', VOID: 'void' };
+const FINAL = { SUCCEEDED: 'done', FAILED: 'declined', VOID: 'void', REVERSED: 'declined' };
 
 /** Renders the payment's state and hops. */
 export function payment(state, rows) {

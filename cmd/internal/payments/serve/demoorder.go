@@ -29,7 +29,7 @@ type orderOutcome struct {
 	Source   string `json:"source"`
 	Charges  int    `json:"charges"`
 	Charged  int64  `json:"charged"`
-	Refunded int64  `json:"refunded"`
+	Refunded int64  `json:"refunded"` // without the refunds that are pending
 	Credits  int    `json:"credits"`
 }
 
@@ -75,6 +75,7 @@ func (s *service) sumOrder(ctx context.Context, query payments.Query) (orderOutc
 	list = list[:min(len(list), maxOrderPayments)]
 
 	references := map[string]bool{}
+	var pending int64
 	for _, p := range list {
 		outcome.Payments = append(outcome.Payments, p.ID)
 		references[p.Key()] = true
@@ -85,6 +86,9 @@ func (s *service) sumOrder(ctx context.Context, query payments.Query) (orderOutc
 		}
 		for _, refund := range refunds {
 			outcome.Refunds = append(outcome.Refunds, refund.ID)
+			if !refund.State.Final() {
+				pending += refund.Amount
+			}
 		}
 
 		credited, err := ledger.Posted(ctx, s.deps.DB, p.ID.Sub("SUCCEEDED"))
@@ -100,23 +104,31 @@ func (s *service) sumOrder(ctx context.Context, query payments.Query) (orderOutc
 		outcome.Source = "ledger"
 		for _, p := range list {
 			if p.State == retrytype.StateSucceeded {
-				outcome.addCharge(p.Amount, p.Refunded)
+				outcome.addCharge(p.Amount)
+				outcome.Refunded += p.Refunded
 			}
 		}
+		outcome.Refunded -= pending
 		return outcome, nil
 	}
 
 	outcome.Source = "processor"
+	charges := map[string]bool{}
 	for _, charge := range s.emulators.core.Charges() {
 		if references[charge.Reference] {
-			outcome.addCharge(charge.Amount, charge.Refunded)
+			outcome.addCharge(charge.Amount)
+			charges[charge.ID] = true
+		}
+	}
+	for _, refund := range s.emulators.core.Refunds() {
+		if charges[refund.Charge] && refund.Status == "succeeded" {
+			outcome.Refunded += refund.Amount
 		}
 	}
 	return outcome, nil
 }
 
-func (o *orderOutcome) addCharge(amount, refunded int64) {
+func (o *orderOutcome) addCharge(amount int64) {
 	o.Charges++
 	o.Charged += amount
-	o.Refunded += refunded
 }
