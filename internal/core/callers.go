@@ -24,7 +24,7 @@ type Callers struct {
 }
 
 // HashCaller returns the first 60 bits of the SHA-256 of caller. The result is stored, and
-// https://github.com/retryproof/retryproof/blob/main/docs/library/sql-view.md computes it in SQL.
+// https://github.com/retryproof/retryproof/blob/main/docs/library/admin.md#read-the-records-with-sql computes it in SQL.
 func HashCaller(caller string) int64 {
 	sum := sha256.Sum256([]byte(caller))
 	return int64(binary.BigEndian.Uint64(sum[:]) >> 4)

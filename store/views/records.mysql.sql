@@ -1,5 +1,5 @@
 -- The read-only view retryproof_views.records of the current database, for MySQL and MariaDB.
--- See https://github.com/retryproof/retryproof/blob/main/docs/library/sql-view.md.
+-- See https://github.com/retryproof/retryproof/blob/main/docs/library/admin.md#read-the-records-with-sql.
 -- Run it again to upgrade.
 --
 -- It is in a separate database, so that dumping or loading the application's needs no privileges for views.

@@ -1,5 +1,5 @@
 -- The read-only view retryproof_views.records; see
--- https://github.com/retryproof/retryproof/blob/main/docs/library/sql-view.md.
+-- https://github.com/retryproof/retryproof/blob/main/docs/library/admin.md#read-the-records-with-sql.
 -- Run it again to upgrade.
 --
 -- PostgreSQL does not let a table be dropped or a column be altered while a view depends on it. So the

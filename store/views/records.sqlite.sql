@@ -1,5 +1,5 @@
 -- The read-only view retryproof_records; see
--- https://github.com/retryproof/retryproof/blob/main/docs/library/sql-view.md.
+-- https://github.com/retryproof/retryproof/blob/main/docs/library/admin.md#read-the-records-with-sql.
 --
 -- It lasts for one connection. A stored view whose table is missing would make SQLite reject the
 -- renaming of any other table, which many migrations need.

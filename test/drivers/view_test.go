@@ -195,7 +195,7 @@ func TestView_OnMySQL(t *testing.T) {
 	checkJobStates(owner, "retryproof_operations", view)
 
 	example := func(part string) string {
-		text := testservice.FindBlock(t, "library/sql-view.md", part).Text
+		text := testservice.FindBlock(t, "library/admin.md", part).Text
 		return strings.NewReplacer("retryproof_views", views, "'ann'", "'zoë'").Replace(text)
 	}
 
