@@ -49,7 +49,7 @@ func TestAdmin_ShowsAKilledPaymentInThreeClicks(t *testing.T) {
 	for name, size := range supportScreens {
 		p := openTab(t, server.URL+"/staff/retries/", chromedp.EmulateViewport(size[0], size[1]))
 		p.screenshot("killed-overview-" + name)
-		p.searchFor("contains", "k2")
+		p.searchFor("search-text", "k2")
 		p.follow("a.open")
 		p.wantPage("killed-"+name, "#timeline", `texts('#timeline b')`,
 			"Created,Attempt 1 was interrupted,Attempt 2 started,Outcome recorded by the service,Succeeded")

@@ -100,7 +100,7 @@ func TestAdmin_FindsSevenEmailsAmong2000Jobs(t *testing.T) {
 		p.wantPage("queues-"+name, "#live",
 			`[texts('[data-queue="operation/mail"] .badge'), texts('.schedule time').length]`, "20+,3+,1000+,177+,2")
 
-		p.searchFor("contains", "Maria@example.com")
+		p.searchFor("search-text", "Maria@example.com")
 		p.wantPage("emails-"+name, "#extent",
 			`[texts('#work .state'), extent.textContent.match(/\d+/), texts('main img, [rel=next], #skipped').length]`,
 			"Waiting,Scheduled,Retrying,Failed,Succeeded,Succeeded,Succeeded,2000,0")
@@ -139,7 +139,7 @@ func TestConsole_OpensOnLatestPaymentsAndFindsAnOrder(t *testing.T) {
 		p.wantPage("payments-"+name, "#found", `[texts('nav a')[0], texts('#found :is(.state, [data-label=Order])')]`,
 			"Payments,Outcome unknown,1043,Paid,1042,Paid,1041")
 
-		p.searchFor("contains", "1042")
+		p.searchFor("search-text", "1042")
 		p.wantPage("order-"+name, `#search-text[value="1042"]`, `texts('main a[href^="payment?"]')[0]`, "USD 30.00 for order 1042")
 		p.follow(`main a[href^="payment?"]`)
 		p.wantPage("timeline-"+name, "#history", `[texts('#status'), texts('#history b').slice(0, 2), texts('#amounts b')]`,

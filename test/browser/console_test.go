@@ -307,7 +307,7 @@ func TestConsole_AnswersSupportsQuestions(t *testing.T) {
 		p.click("refund_failed")
 		p.wantPage("refund-failed-"+name, "#refund_failed[aria-current]", `/USD 18.00.*insufficient funds/.test(texts('#found .state'))`, "true")
 
-		p.searchFor("contains", "1041")
+		p.searchFor("search-text", "1041")
 		p.wantPage("found-"+name, `#search-text[value="1041"]`, `texts('main a[href^="payment?"]')[0]`, "USD 30.00 for order 1041")
 		p.follow(`main a[href^="payment?"]`)
 		p.await(`/payment.succeeded.*404/.test(document.querySelector('[data-notice=shop_webhook]')?.textContent)`)

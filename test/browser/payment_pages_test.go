@@ -34,7 +34,7 @@ func TestConsole_AuditLogDoesNotCallAPendingRefundDone(t *testing.T) {
 	p.follow(".outcome")
 	p.await(`/Refund of USD 5\.00/.test(document.getElementById('history').textContent)`)
 
-	p.searchFor("contains", "order-104")
+	p.searchFor("search-text", "order-104")
 	p.await(`document.querySelector('main .items').innerText.includes('No payment matches exactly')`)
 	p.inspect("search")
 }
