@@ -17,6 +17,9 @@ type sender interface {
 	// read runs b, and then reads the rows of the sorted keys.
 	read(ctx context.Context, b *pgx.Batch, keys []store.Key, lock bool) ([]store.Row, error)
 
+	// queue adds the SQL for the sorted writes to b.
+	queue(b *pgx.Batch, writes []store.Write)
+
 	// write runs b, and returns the number of rows that its last statement has affected.
 	write(ctx context.Context, b *pgx.Batch) (int64, error)
 
@@ -36,7 +39,15 @@ func (r txRows) Read(ctx context.Context, keys []store.Key) ([]store.Row, error)
 }
 
 func (r txRows) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	return r.db.list(ctx, r.tx, &pgx.Batch{}, l)
+	b := &pgx.Batch{}
+	if l.Summary != nil { // an aggregate may need a scan
+		return r.db.list(ctx, r.tx, b, l)
+	}
+
+	var rows []store.Row
+	withIndexScans(b, func() { r.db.queueList(b, l, &rows) })
+	err := r.db.send(ctx, r.tx, b)
+	return rows, err
 }
 
 func (r txRows) Session(context.Context) (store.Session, error) {
@@ -49,8 +60,24 @@ func (r txRows) Exec(ctx context.Context, statements string) error {
 }
 
 func (r txRows) read(ctx context.Context, b *pgx.Batch, keys []store.Key, lock bool) ([]store.Row, error) {
-	rows := r.db.queueRead(b, keys, lock)
+	rows := r.queueSelect(b, keys, lockIf(lock))
 	return rows, r.db.send(ctx, r.tx, b)
+}
+
+// queueSelect is [database.queueSelect] for the application's connection.
+func (r txRows) queueSelect(b *pgx.Batch, keys []store.Key, mode readMode) (rows []store.Row) {
+	if len(keys) > 0 {
+		withIndexScans(b, func() { rows = r.db.queueSelect(b, keys, mode, allocateRow) })
+	}
+	return rows
+}
+
+func (r txRows) queue(b *pgx.Batch, writes []store.Write) {
+	if !slices.ContainsFunc(writes, findsRow) {
+		r.db.queue(b, writes, false)
+		return
+	}
+	withIndexScans(b, func() { r.db.queue(b, writes, false) })
 }
 
 // write sends b, which must not be empty, and returns the number of rows that its last statement
@@ -133,7 +160,7 @@ func (s *nestedSession) write(ctx context.Context, writes []store.Write) error {
 	allNumbered := !slices.ContainsFunc(writes, func(w store.Write) bool { return !s.db.Numbers(w) })
 	if !s.open && allNumbered {
 		b := s.withoutSavepoint()
-		s.db.queue(b, writes, false)
+		s.tx.queue(b, writes)
 		_, err := s.tx.write(ctx, b)
 		return err
 	}
@@ -142,7 +169,7 @@ func (s *nestedSession) write(ctx context.Context, writes []store.Write) error {
 	}
 
 	b := s.underSavepoint()
-	s.db.queue(b, writes, false)
+	s.tx.queue(b, writes)
 	b.Queue(releaseSavepoint)
 	_, err := s.tx.write(ctx, b)
 	return err

@@ -93,7 +93,7 @@ func (d *database) read(ctx context.Context, keys []store.Key) ([]store.Row, err
 				// primary.
 				b.Queue(d.primary.Load().check)
 			}
-			rows := d.queueRead(b, keys, false)
+			rows := d.queueSelect(b, keys, lockIf(false), allocateRow)
 			if snapshot {
 				b.Queue("COMMIT")
 			}

@@ -24,7 +24,7 @@ func (r sqlRows) Read(ctx context.Context, keys []store.Key) ([]store.Row, error
 }
 
 func (r sqlRows) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	return r.db.Rows(ctx, r.tx, l)
+	return r.db.Rows(ctx, replanning{r.tx}, l)
 }
 
 func (r sqlRows) Session(context.Context) (store.Session, error) {
@@ -38,9 +38,20 @@ func (r sqlRows) Exec(ctx context.Context, statements string) error {
 
 func (r sqlRows) Write(ctx context.Context, writes []store.Write) error {
 	b := &pgx.Batch{}
-	r.db.queue(b, writes, false)
+	r.queue(b, writes)
 	_, err := r.write(ctx, b)
 	return err
+}
+
+func (r sqlRows) queue(b *pgx.Batch, writes []store.Write) {
+	first := b.Len()
+	r.db.queue(b, writes, false)
+
+	for _, query := range b.QueuedQueries[first:] {
+		if !strings.HasPrefix(query.SQL, "INSERT") {
+			query.SQL += " AND " + replanned // an UPDATE or DELETE ends with its conditions
+		}
+	}
 }
 
 // write runs the statements of b one at a time, because database/sql has no batches. It returns the
@@ -86,7 +97,7 @@ func (r sqlRows) selectRows(ctx context.Context, keys []store.Key, mode readMode
 func (r sqlRows) collect(ctx context.Context, t *store.Schema, query *pgx.QueuedQuery, found foundRows) error {
 	// Not every driver can decode both formats that bytea_output selects.
 	asText := `SELECT E'\\x' || encode(packed, 'hex') FROM (` + query.SQL + ") s (packed)"
-	rows, err := r.tx.QueryContext(ctx, asText, portableArgs(query.Arguments)...)
+	rows, err := replanning{r.tx}.QueryContext(ctx, asText, portableArgs(query.Arguments)...)
 	if err != nil {
 		return err
 	}

@@ -31,6 +31,7 @@ type source struct {
 	from    string // a FROM item named u
 	count   string // an expression for the number of rows
 	columns []store.Column
+	many    bool // there are several rows
 	exact   bool // every row needs all of the columns
 }
 
@@ -141,7 +142,7 @@ func (s *statement) prepare(form shape) (string, shape) {
 // parameter for each column in form: a scalar for a single row, or an array to unnest for many. Its
 // WHERE clause is the precondition that makes the statement fail during a restore.
 func (s *statement) source(form shape) source {
-	u := source{count: "1", exact: !form.many && form.columns != ""}
+	u := source{count: "1", many: form.many, exact: !form.many && form.columns != ""}
 	if form.many {
 		u.count = "cardinality($1::" + types[s.columns[0].Kind] + "[])"
 	}
