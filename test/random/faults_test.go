@@ -217,7 +217,7 @@ func (w *world) awaitWitnesses(takenAt time.Time) bool {
 	return true
 }
 
-// counterLag returns how long after a call every healthy replica knows of it, as docs/reference/lost-runs.md says.
+// counterLag returns how long after a call every healthy replica knows of it, as docs/library/lost-commits.md says.
 func (w *world) counterLag() time.Duration {
 	poll := cmp.Or(w.settings.client.PollInterval, time.Second) * 5 / 4 // with its jitter
 
