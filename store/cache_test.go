@@ -27,7 +27,9 @@ func (r *rowCache) commit(key Key, row Row) {
 	clear(row) // the next transaction reuses this memory
 }
 
-func (r *rowCache) write(name, text string) { r.commit(notes.At(S(name)), notes.Encode(&note{name, text})) }
+func (r *rowCache) write(name, text string) {
+	r.commit(notes.At(S(name)), notes.Encode(&note{name, text}))
+}
 
 func (r *rowCache) fill(prefix string, rows int) {
 	for i := range rows {

@@ -134,13 +134,20 @@ func TestHTTP_BytesPerKey(t *testing.T) {
 		t.Error("want at most 505")
 	}
 
-	// The keys stay when their responses expire. VACUUM FULL leaves out the space that later rows reuse.
+	// The keys stay when their responses expire.
 	for pruned := 1; pruned > 0; {
 		var err error
 		pruned, err = store.Prune(t.Context(), o.db, time.Now().Add(31*24*time.Hour), retryproof.Tables(), nil)
 		must(t, err)
 	}
-	_, err := o.db.Pool().Exec(t.Context(), "VACUUM FULL "+o.schema+".operations")
+
+	// Rebuild the table without the space that later rows reuse. VACUUM FULL would keep the old versions of
+	// the rows for as long as another test's snapshot can see them.
+	_, err := o.db.Pool().Exec(t.Context(), fmt.Sprintf(`
+		CREATE TABLE %[1]s.kept AS TABLE %[1]s.operations;
+		TRUNCATE %[1]s.operations;
+		INSERT INTO %[1]s.operations TABLE %[1]s.kept;
+		REINDEX TABLE %[1]s.operations`, o.schema))
 	must(t, err)
 
 	var kept int
