@@ -23,7 +23,7 @@ import (
 )
 
 // The limits in this file are the figures in
-// https://github.com/retryproof/retryproof/blob/main/docs/reference/dynamodb-cost.md.
+// https://github.com/retryproof/retryproof/blob/main/docs/library/dynamodb.md#cost.
 
 var payload = strings.Repeat("x", 100)
 
