@@ -24,8 +24,8 @@
 // Delivery is at least once: charges, events and notifications may be sent again with the same ID,
 // and the receiver deduplicates them.
 //
-// https://github.com/retryproof/retryproof/blob/main/docs/design/failure-modes.md lists the crash
-// points and the state that each leaves.
+// https://github.com/retryproof/retryproof/blob/main/docs/ARCHITECTURE.md#what-a-failure-leaves
+// lists the crash points and the state that each leaves.
 //
 // The Go API of the payment service has no stability promise, and may change in any release.
 package payments

@@ -48,7 +48,7 @@ if [[ $try == no ]]; then
   published=$(git ls-remote --tags origin "$version")
   [[ -z $published ]] || die "$version is already published and is immutable; use the next version"
   grep -qF "## [${version#v}]" CHANGELOG.md || die "CHANGELOG.md has no section for ${version#v}"
-  ! git grep -n 'no release yet' -- '*.md' || die "remove the advice above; see https://github.com/retryproof/retryproof/blob/main/docs/contributing/development.md#before-the-first-release"
+  ! git grep -n 'no release yet' -- '*.md' || die "remove the advice above; see https://github.com/retryproof/retryproof/blob/main/CONTRIBUTING.md#before-the-first-release"
   require_green_ci
 fi
 

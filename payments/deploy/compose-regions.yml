@@ -11,7 +11,7 @@
 #
 # Both serve every merchant. They could forward to a home Region only if their URLs used https.
 # See https://github.com/retryproof/retryproof/blob/main/docs/payments/regions.md, and
-# https://github.com/retryproof/retryproof/blob/main/docs/payments/failover.md for automatic failover.
+# https://github.com/retryproof/retryproof/blob/main/docs/payments/restore.md#failover for automatic failover.
 # No real card is charged.
 name: retryproof-regions # keeps its volumes apart from those of the other files
 

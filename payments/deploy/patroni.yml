@@ -1,6 +1,6 @@
 # Cluster-wide Patroni settings for three members, as used by the fault suite. Add each member's
 # scope, name, etcd3, restapi and postgresql sections. See
-# https://github.com/retryproof/retryproof/blob/main/docs/payments/failover.md.
+# https://github.com/retryproof/retryproof/blob/main/docs/payments/restore.md#failover.
 bootstrap:
   dcs:
     # A failed leader is replaced after ttl seconds. Keep loop_wait + 2 * retry_timeout <= ttl.

@@ -6,5 +6,5 @@
 //	go test ./test/exhaustive -v -faults=3
 //	go run ./test/exhaustive/mutate         # checks which mutants of the engine two faults find
 //
-// See https://github.com/retryproof/retryproof/blob/main/docs/design/exhaustive-test.md.
+// See https://github.com/retryproof/retryproof/blob/main/docs/contributing/testing.md#the-exhaustive-test.
 package exhaustive

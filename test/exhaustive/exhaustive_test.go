@@ -210,7 +210,7 @@ func TestExceptions_AreEachNeeded(t *testing.T) {
 
 func TestExceptions_AreThoseOfTheGuarantees(t *testing.T) {
 	t.Parallel()
-	page := string(must(os.ReadFile("../../docs/design/exhaustive-test.md")))
+	page := string(must(os.ReadFile("../../docs/contributing/testing.md")))
 	_, table, _ := strings.Cut(page, "\n| Exception |")
 	table, _, _ = strings.Cut(table, "\n\n")
 

@@ -17,15 +17,39 @@ import (
 // to the rest of the books. The last four excuse no payment, but only an answer that has become wrong,
 // that the work needs an operator, and that accepted work is gone.
 const (
-	lostRecord      = "lost record"
+	// A failover erased the whole record, and neither a running call nor a waiting Ensure could store it
+	// again before the client's retry. Or a process that had frozen before this call stored its own version
+	// again.
+	lostRecord = "lost record"
+
+	// The process froze inside Call, and sent the request after the call's timeout and the lag. Without a
+	// SearchLag, the lag is a minute.
 	callAfterItsLag = "call after its lag"
-	lostCopy        = "lost copy"
-	lostAction      = "lost action"
-	lostRelease     = "lost release"
-	lostFailure     = "lost failure"
-	lostRejection   = "lost rejection"
-	lateRestore     = "late restore"
-	lostStart       = "lost start"
+
+	// A failover erased a copy under UpTo that had skipped its pause.
+	lostCopy = "lost copy"
+
+	// A failover erased both the call and the operator's retry or call-again that made it due.
+	lostAction = "lost action"
+
+	// A failover erased the call, and the release that made it is neither the one that stored the record
+	// nor the running one.
+	lostRelease = "lost release"
+
+	// A failover erased a failure that the client had received. The work resumed, and a later call has paid
+	// within the limit of Repeat.
+	lostFailure = "lost failure"
+
+	// A failover erased the whole record during a call that the provider rejected. The record was stored
+	// again, but a crash or another failover lost the rejection.
+	lostRejection = "lost rejection"
+
+	// Under UpTo without a Lookup, a failover erased a call's result, and a failed write delayed the
+	// takeover. An operator then recorded a restore, so the takeover that was due counts as a lost call.
+	lateRestore = "late restore"
+
+	// A failover erased the whole record that Start or Ensure had stored. Nothing lists the work.
+	lostStart = "lost start"
 )
 
 var exceptions = []string{
@@ -34,9 +58,16 @@ var exceptions = []string{
 
 // The rules.
 const (
+	// Most settings allow one effect; see [world.allowedEffects]. No call begins after GiveUpAt or give-up,
+	// unless an operator calls again or a failover erases the give-up.
 	tooManyEffects = "more effects than the setting allows"
-	wrongState     = "an outcome that disagrees with the books"
-	notEnded       = "work that does not end"
+
+	// Only a job or a Freely operation may fail after an effect. See also [world.judgeReceipt].
+	wrongState = "an outcome that disagrees with the books"
+
+	// Work is listed for an operator only after a fault that can leave a call in doubt, and only if neither
+	// Repeat, Lookup nor SearchLag can decide it. progress_test.go has the details.
+	notEnded = "work that does not end"
 )
 
 // history is what the oracle knows about a run, besides the books.

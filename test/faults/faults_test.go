@@ -2,6 +2,28 @@
 
 package faults
 
+// These are the values of -faults. A setup has those that apply to its servers.
+//
+//   - kill, terminate: SIGKILL three times, or SIGTERM, each followed by a restart.
+//   - freeze: SIGSTOP, until the other replicas have finished the process's work.
+//   - db-black-hole: open connections go silent for good, and new ones work.
+//   - db-drop: nftables drops every packet of the open connections. It needs root and nft.
+//   - db-partition: all connections go silent, and new ones work again after the outage.
+//   - db-latency: responses are slow. These four also exist with the prefixes queue, provider and
+//     cache.
+//   - standby: the database's address points to a standby.
+//   - failover, split-brain: the Patroni leader crashes, or is replaced while its PostgreSQL keeps
+//     running.
+//   - lossy-failover: the leader crashes with acknowledged orders that no standby has.
+//   - restore: an older backup replaces the database.
+//   - move: merchants move to another Region, while the command and both Regions are killed.
+//   - region-loss: a Region is frozen, and resumes after another has taken over its merchants.
+//   - etcd-leader, etcd-quorum: the leader is killed, or two of three members are frozen.
+//   - queue-crash, db-crash: the server is killed and restarted.
+//   - node-loss: one server of a three-node broker is killed, and stays down until every event is
+//     applied.
+//   - full-disk: the data directory is full during the outage.
+
 import (
 	"context"
 	"errors"

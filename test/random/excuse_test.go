@@ -2,6 +2,9 @@ package random
 
 // This file has the library's documented limits. Where the oracle makes an exception for one,
 // it calls world.allow, so that a run can report how often it has relied on each.
+//
+// A resolution that was true when the operator looked, but too early, excuses nothing. The library knows
+// which calls may still arrive.
 
 import (
 	"context"
@@ -22,43 +25,71 @@ func newExcuse(reason excuse) excuse {
 
 // Copies that the application has accepted.
 var (
-	allowedCopy  = newExcuse("copies that Repeat allows")
+	// The operation has UpTo and no Lookup, and a fault has hidden the first reply.
+	allowedCopy = newExcuse("copies that Repeat allows")
+
 	copyResponse = newExcuse("responses of such a copy from keys.Middleware, while the database was down")
 	streamedCopy = newExcuse("responses of such a copy that keys.Middleware had streamed")
-	repeatedJob  = newExcuse("emails that a job has sent twice")
+
+	// A fault has kept the first success from being stored.
+	repeatedJob = newExcuse("emails that a job has sent twice")
 )
 
 // What the database has lost.
 var (
-	whollyLost     = newExcuse("requests and sagas with an effect, of which the database lost every trace")
-	lostSaga       = newExcuse("conflicts for a saga that was lost during a call, or cannot be rebuilt")
-	lostStep       = newExcuse("lost calls without an undo, in a saga that was undone or rebuilt without them")
+	// No check of the shop rebuilds it. A saga is excused only for the effects of its lost run.
+	whollyLost = newExcuse("requests and sagas with an effect, of which the database lost every trace")
+
+	lostSaga = newExcuse("conflicts for a saga that was lost during a call, or cannot be rebuilt")
+
+	// The saga did not reach that step again. A step without a Lookup also fails uncalled once a refund is
+	// found.
+	lostStep = newExcuse("lost calls without an undo, in a saga that was undone or rebuilt without them")
+
 	uncountedCopy  = newExcuse("copies beyond UpTo, without a search, after the database lost their count")
 	lostEarlyCall  = newExcuse("calls that an operator brought forward in lost commits")
 	lostCallAgain  = newExcuse("failures that an operator called again in lost commits")
 	lostRejection  = newExcuse("rejected requests that were called after the database lost their end")
 	rebuiltInvalid = newExcuse("invalid retries of a rebuilt request, which get key-reused")
-	cachedOutcome  = newExcuse("lost outcomes that the key store replayed while the loss was unnoticed or denied")
-	suspectedLoss  = newExcuse("work with a SearchLag that waited for its searches, although nothing was lost")
+
+	// The replica has not reached the new primary, or an operator has wrongly declared nothing-lost.
+	cachedOutcome = newExcuse("lost outcomes that the key store replayed while the loss was unnoticed or denied")
+
+	// After a switchover or a long silence. A request of Do that has had no effect then fails.
+	suspectedLoss = newExcuse("work with a SearchLag that waited for its searches, although nothing was lost")
 )
 
 // What operators have decided.
 var (
+	// There is no Lookup, and the record has no acknowledgement or conflict against the decision.
 	uncheckedDecision = newExcuse("wrong decisions that could not be checked")
-	forcedDecision    = newExcuse("wrong decisions that were forced")
-	overruledReply    = newExcuse("successes resolved as failed because Commit failed, with a conflict")
-	lateRedrive       = newExcuse("events handled again by a redrive after Retention.Inbox")
+
+	// The search failed, or was empty. Force never overrules an outcome that it shows.
+	forcedDecision = newExcuse("wrong decisions that were forced")
+
+	overruledReply = newExcuse("successes resolved as failed because Commit failed, with a conflict")
+	lateRedrive    = newExcuse("events handled again by a redrive after Retention.Inbox")
 )
 
 // What is left to an operator, or out of order.
 var (
-	spentSearches    = newExcuse("operations with a SearchLag that used all extra calls, and needed an operator")
-	sharedClaim      = newExcuse("requests left unknown without a call, after a retry took their strong claim")
-	firstCalls       = newExcuse("calls that timed out behind the first calls of several replicas, for many tenants")
-	stalledRequest   = newExcuse("requests left unknown without a call, by keys.Middleware stalling across a switchover")
+	spentSearches = newExcuse("operations with a SearchLag that used all extra calls, and needed an operator")
+
+	// The database failed before the retry came.
+	sharedClaim = newExcuse("requests left unknown without a call, after a retry took their strong claim")
+
+	firstCalls = newExcuse("calls that timed out behind the first calls of several replicas, for many tenants")
+
+	// The stall outlasted the lease, and the request is from before the switchover was noticed.
+	stalledRequest = newExcuse("requests left unknown without a call, by keys.Middleware stalling across a switchover")
+
+	// UpTo allows a copy, but there is no Lookup.
 	abandonedWebhook = newExcuse("successes that only a webhook reported, whose Commit failed at every delivery")
-	skippedEvent     = newExcuse("events that left their group's order as dead letters")
-	sharedRate       = newExcuse("healthy jobs that were slow because they shared a Rate with many tenants")
+
+	skippedEvent = newExcuse("events that left their group's order as dead letters")
+
+	// They may take twice their bound.
+	sharedRate = newExcuse("healthy jobs that were slow because they shared a Rate with many tenants")
 )
 
 // An excusedJob is one use of an excuse.

@@ -135,6 +135,9 @@ var (
 var rollback = newFeature("rollback")
 
 // Faults that stop.
+//
+// With sameTimeline, a seed keeps to the limits of noticing a snapshot: a provider has been called
+// since the backup, every replica has had time to learn of that call, and none restarts.
 var (
 	kills           = newFeature("kills")
 	gracefulStops   = newFeature("graceful-stops")

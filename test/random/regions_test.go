@@ -19,7 +19,9 @@ import (
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
-// Odd seeds give callers homes, and even ones use strong claims.
+// Odd seeds give callers homes, and even ones use strong claims. Each request goes to either Region,
+// and replication stops for up to 20 seconds. At the end, both servers must have the same rows, and
+// replication must never have failed.
 func TestContract_HoldsOnRegions(t *testing.T) {
 	t.Parallel()
 	servers := strings.Fields(os.Getenv("RETRYPROOF_TEST_REGIONS"))

@@ -1,7 +1,8 @@
 package random
 
 // This file rolls back the release in which auditing began to subscribe to "taxed" events. The
-// operator deploys that release again when they end the open work.
+// operator deploys that release again when they end the open work. Each such event of the first ten
+// minutes must be handled once, or be a dead letter until then.
 
 import (
 	"context"
