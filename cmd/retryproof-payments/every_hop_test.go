@@ -3,10 +3,12 @@ package main
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/payments/sim/story"
 )
 
 func TestEveryHop_CommandsPrintWhatThePageShows(t *testing.T) {
@@ -52,31 +54,17 @@ func TestEveryHop_CommandsPrintWhatThePageShows(t *testing.T) {
 }
 
 // A story exits with an error if its outcome differs from the one that it declares.
-func TestReadme_EveryStoryOfTheMapRuns(t *testing.T) {
+func TestStory_RunsByItsDescriptiveName(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
+	named := slices.DeleteFunc(story.List(), func(branch story.Branch) bool { return branch.Alias == "" })
+	if len(named) == 0 {
+		t.Fatal("no branch has a descriptive name")
 	}
 
-	_, section, _ := strings.Cut(string(text), "\n## What is built\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	command := regexp.MustCompile("`go run ./cmd/retryproof-payments ([^`]+)`").FindStringSubmatch(section)
-	if command == nil {
-		t.Fatal("the README has no map with a command")
-	}
-
-	stories := regexp.MustCompile("(?m)\\| `([^`]+)` \\|$").FindAllStringSubmatch(section, -1)
-	rows := strings.Count(section, "\n|") - 2 // without the header and its rule
-	if len(stories) == 0 || len(stories) != rows {
-		t.Fatalf("the map has %d rows and %d stories", rows, len(stories))
-	}
-
-	for _, story := range stories {
-		t.Run(story[1], func(t *testing.T) {
+	for _, branch := range named {
+		t.Run(branch.Alias, func(t *testing.T) {
 			t.Parallel()
-			args := strings.Fields(command[1] + " " + story[1])
-			code, stdout, stderr := runHere(t, args...)
+			code, stdout, stderr := runHere(t, "story", "run", branch.Alias)
 			if code != cli.ExitOK || stdout == "" {
 				t.Errorf("got exit code %d, want a story:\n%s%s", code, stdout, stderr)
 			}
