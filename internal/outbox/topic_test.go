@@ -27,7 +27,7 @@ type scriptedDB struct {
 	on      map[string]func(store.Op) error
 	readErr error
 
-	reads   int
+	reads   int // including those of the rows that an update has not declared
 	updates []store.Op
 }
 
@@ -37,6 +37,14 @@ func (db *scriptedDB) Update(ctx context.Context, op store.Op) error {
 	db.updates = append(db.updates, op)
 	if replace := db.on[op.Name]; replace != nil {
 		return replace(op)
+	}
+
+	decide, runs := op.Decide, 0
+	op.Decide = func(tx *store.Tx) error {
+		if runs++; runs > 1 {
+			db.reads++
+		}
+		return decide(tx)
 	}
 	return db.DB.Update(ctx, op)
 }
@@ -242,6 +250,17 @@ func (p *process) queries(f func()) int {
 	before := p.db.reads + len(p.db.updates)
 	f()
 	return p.db.reads + len(p.db.updates) - before
+}
+
+// wantNoWrite checks that f leaves a row as it is, version included.
+func (p *process) wantNoWrite(key store.Key, f func()) {
+	p.Helper()
+	before, err := p.db.DB.Read(p.Context(), key)
+	p.must(err)
+	f()
+	after, err := p.db.DB.Read(p.Context(), key)
+	p.must(err)
+	equal(p.T, "the row is unchanged", slices.Equal(before[0], after[0]), true)
 }
 
 func (p *process) wantLog(text string) {
