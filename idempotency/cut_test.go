@@ -86,7 +86,7 @@ func TestCut_DependsOnWhetherTheHandlerHasStoppedForItsContext(t *testing.T) {
 		}},
 		"checks only before the deadline": {want: 200, run: func(h handler) {
 			h.write()
-			_ = h.ctx.Err()
+			_, _ = h.ctx.Err(), h.ctx.Value(http.ServerContextKey)
 			h.pass(timeout)
 		}},
 		"writes on for a second": {want: 200, run: func(h handler) {
@@ -130,5 +130,38 @@ func TestCut_DependsOnWhetherTheHandlerHasStoppedForItsContext(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Over HTTP/2, a request that is still running a moment after its context has ended may be sent again.
+func TestCut_DerivedContextEndsWithTheHandlersUnderNever(t *testing.T) {
+	t.Parallel()
+	var w *fixture
+	w = newExternal(t, idempotency.External{Repeat: retryproof.Never()}, func(_ http.ResponseWriter, r *http.Request) {
+		upstream, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		w.clock.Advance(timeout)
+		for r.Context().Err() == nil {
+			<-r.Context().Done()
+		}
+		if upstream.Err() == nil {
+			t.Error("the derived context has not ended yet")
+		}
+	})
+	w.send(req{key: "K1"})
+}
+
+func TestCut_ClientGetsWhatTheHandlerWroteBeforeTheBreak(t *testing.T) {
+	t.Parallel()
+	var w *fixture
+	w = newFixture(t, idempotency.Config{}, func(rw http.ResponseWriter, r *http.Request) {
+		flush(rw, "part\n")
+		w.clock.Advance(timeout)
+		<-r.Context().Done()
+		_, _ = io.WriteString(rw, "timed out")
+	})
+
+	if _, body, err := fetch(t, w.next, false); err == nil || body != "part\ntimed out" {
+		t.Errorf("got %q, %v, want both parts and a broken response", body, err)
 	}
 }

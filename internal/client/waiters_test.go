@@ -280,3 +280,22 @@ func TestGiveUp_OnlyTheStoredRecordStopsACall(t *testing.T) {
 		apptest.Equal(a, "receivers afterwards", len(workerDB.listening()), 0)
 	})
 }
+
+func TestEnsure_RepeatOfALargeRequestDoesNotReadItsInput(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(a *apptest.App) {
+		var reads atomic.Int64
+		var err error
+		a.Client, err = retryproof.New(inputReads{a.Database, &reads}, a.Config())
+		a.Must(err)
+		web := newRenderer(a, renderAfter(0))
+
+		for range 2 {
+			ctx, cancel := context.WithTimeout(a.Context(), time.Second)
+			_, err = web.op.Ensure(ctx, scopeOf("k"), strings.Repeat("cat ", 25_000))
+			cancel()
+			a.WantError(err, retrytype.Unknown, retrytype.CodeInProgress)
+		}
+		apptest.Equal(a, "reads of the input", reads.Load(), 0)
+	})
+}

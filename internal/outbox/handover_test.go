@@ -52,7 +52,9 @@ func TestHandover_QueuesMissedEventsOnceAndBeforeLaterOnes(t *testing.T) {
 
 	// Neither another process nor further events make it read a pack again.
 	p.relay("shipped-next", "refunded-2")
-	again := p.subscribe("shipping", "shipped")
+	p.relay("refunded-3")
+	p.wantNoWrite(p.keptKey(0), func() { p.subscribe("shipping", "shipped") })
+	again := p.handover("shipping", "shipped")
 	equal(t, "queries of the next handover", p.queries(func() { p.wantHanded(again, 0) }), 1)
 }
 
@@ -230,7 +232,7 @@ func TestHandover_MessageOfABrokerArrivesUnchanged(t *testing.T) {
 		Type:    "shipped",
 		Group:   "order\xff",
 		Headers: map[string]string{"a": "b"},
-		Body:    []byte("body"),
+		Body:    make([]byte, 10_000),
 	}}
 	callers := core.Callers{Latest: core.HashCaller("ann")}
 	callers.AddTo(sent.Headers)
@@ -242,7 +244,9 @@ func TestHandover_MessageOfABrokerArrivesUnchanged(t *testing.T) {
 		p.must(err)
 		equal(t, "has the group "+group, got, want)
 	}
-	equal(t, "callers of the row", core.CallersIn(p.queuedRows("shipping")[0].Headers), callers)
+	headers := p.queuedRows("shipping")[0].Headers
+	equal(t, "callers of the row", core.CallersIn(headers), callers)
+	equal(t, "the body is stored twice", len(headers[originalHeader]) > len(sent.Body), false)
 
 	got, err := p.Receive(t.Context(), "shop/shipping", 1, 0)
 	p.must(err)

@@ -52,7 +52,7 @@ func TestDirect_MovesEventsInOneTransaction(t *testing.T) {
 	equal(t, "observed", m.sent, 3)
 	equal(t, "the consumer is woken", wasNotified(m.Signal("shop/billing")), true)
 
-	m.wantDirect(found, 0, true) // as by a slower relay
+	m.wantNoWrite(topics.At(store.S("shop")), func() { m.wantDirect(found, 0, true) }) // as by a slower relay
 	m.wantQueued("billing", "paid-1", "paid-2")
 }
 
@@ -73,6 +73,13 @@ func TestDirect_LeavesLargeAndFailingWorkToALease(t *testing.T) {
 		found := change(m.publish(m.event("paid-1")))
 		equal(t, "queries for "+name, m.queries(func() { m.wantDirect(found, 0, false) }), 0)
 	}
+}
+
+func TestDirect_IsNotUsedOnAShard(t *testing.T) {
+	t.Parallel()
+	m := newMover(t)
+	m.local = m.On("1", m.DB) // its transaction cannot read whether the relay is paused
+	m.wantDirect(m.publish(m.event("paid-1")), 0, false)
 }
 
 func TestDirect_DoesNotOvertakeAnEventThatTheScanHasMissed(t *testing.T) {

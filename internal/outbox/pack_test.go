@@ -81,7 +81,7 @@ func TestExpiry_DeletesEveryPackOfAnOldTypeInSteps(t *testing.T) {
 	p.relay("shipped-late", "refunded-1")
 
 	p.clock.Advance(newFor - time.Hour)
-	equal(t, "steps", p.expire(), 3)
+	equal(t, "queries", p.queries(func() { equal(t, "steps", p.expire(), 3) }), 6)
 	p.wantKept("shipped-late", "refunded-1")
 
 	p.clock.Advance(time.Hour)
@@ -107,6 +107,27 @@ func TestExpiry_ReadsRarelyButIsOnTime(t *testing.T) {
 	p.clock.Advance(time.Second)
 	expire()
 	p.wantKept()
+}
+
+func TestExpiry_PauseEndsIfTheClockIsSetBack(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t)
+	p.nextExpiry.Store(p.clock.Now().Add(24 * time.Hour).UnixMicro())
+	equal(t, "queries", p.queries(func() { p.expire() }), 1)
+}
+
+func TestExpiry_StopsAtAPackThatIsStillNeeded(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t)
+	p.relay("old-1")
+	p.clock.Advance(time.Hour)
+	for range packsPerUpdate + 1 {
+		p.relay("shipped-1", "old-2")
+	}
+
+	p.clock.Advance(newFor - time.Hour)
+	equal(t, "steps", p.expire(), 1)
+	p.wantNoWrite(p.keptKey(0), func() { p.expire() })
 }
 
 func TestExpiry_DeletesThePacksOfATypeThatHasMadeRoom(t *testing.T) {
@@ -154,7 +175,8 @@ func TestErase_ReachesEveryPackAndOnlyTheCallersEvents(t *testing.T) {
 		p.relayFor(map[string]string{fmt.Sprint("shipped-ann", i): "ann", others[i]: "bob"})
 	}
 
-	equal(t, "erased", p.erase("ann"), packs)
+	p.wantNoWrite(p.keptKey(packs), func() { equal(t, "erased for another caller", p.erase("cid"), 0) })
+	equal(t, "queries", p.queries(func() { equal(t, "erased", p.erase("ann"), packs) }), 6)
 	p.wantKept(others...)
 	p.wantHanded(p.subscribe("shipping", "shipped"), packs)
 }

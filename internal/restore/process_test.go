@@ -19,7 +19,10 @@ type database struct {
 	store.DB // only passed on
 	lineage  string
 	state    State
+	shards   map[string]store.DB
 }
+
+func (db *database) Shards() map[string]store.DB { return db.shards }
 
 func (db *database) Lineage() string { return db.lineage }
 
@@ -31,6 +34,7 @@ type process struct {
 	clock *clocktest.Clock
 
 	reads, writes     int
+	readThrough       store.DB
 	readErr, writeErr error
 	afterRead         func() // runs once, between the next read and its response
 	background        func() // what the gate has started in a goroutine, and has yet to wait for
@@ -86,8 +90,9 @@ func (p *process) finishBackground() {
 	}
 }
 
-func (p *process) Read(ctx context.Context, _ store.DB) (State, error) {
+func (p *process) Read(ctx context.Context, db store.DB) (State, error) {
 	p.reads++
+	p.readThrough = db
 	found := p.db.state
 	if delay := p.afterRead; delay != nil {
 		p.afterRead = nil

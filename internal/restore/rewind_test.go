@@ -3,6 +3,8 @@ package restore
 import (
 	"testing"
 	"time"
+
+	"github.com/retryproof/retryproof/store"
 )
 
 func TestCounter_RisesOnceASecondAndAfterTheLastCall(t *testing.T) {
@@ -175,4 +177,18 @@ func TestLoss_IsNotHiddenByAnEarlierRead(t *testing.T) {
 	p.must(err)
 	equal(t, "result of the slow read", loss.status, lossReported)
 	p.wantLoss(lossReported)
+}
+
+// The counter is not on the shards, so it would show nothing about them.
+func TestCounter_IsLeftAloneInAShardedDatabase(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t)
+	p.db.shards = map[string]store.DB{"1": nil}
+	p.call()
+	equal(t, "queries of a claim", p.reads+p.writes, 0)
+
+	p.db.state.beats--
+	_, err := p.ReadLoss(p.Context())
+	p.must(err)
+	p.wantLoss("")
 }

@@ -2,6 +2,8 @@ package scheduler
 
 import (
 	"context"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,11 +47,28 @@ func TestLimit_IsSharedByQueuesAndProcesses(t *testing.T) {
 	a.wantInUse(4)
 
 	// One task and one write serve all the queues of a process.
+	equal(t, "tasks", len(a.Tasks.Loops()), 4) // with a poll, and one for each queue
 	chat.share.giveBack(1)
 	search.share.giveBack(1)
 	equal(t, "wake of the limit's task", nextWake(&chat.share.limit.wake), 0)
 	equal(t, "writes", a.queries(func() { a.stepLimit(chat) }), 1)
 	b.wantTake(remote, 3, 2)
+}
+
+func TestLimit_TakeIsOneRoundTripAndLogsNothing(t *testing.T) {
+	t.Parallel()
+	for _, rate := range []float64{0, 1} {
+		for _, places := range []int{0, 1} {
+			p := newProcess(t)
+			var log strings.Builder
+			p.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			q := p.queue("chat", places)
+			q.Rate = rate
+
+			equal(t, "queries", p.queries(func() { p.wantTake(q, 1, 1) }), 1)
+			equal(t, "log", log.String(), "")
+		}
+	}
 }
 
 func TestLimit_LowerMaxThanPlacesInUseAllowsNothing(t *testing.T) {
@@ -241,9 +260,24 @@ func TestLimit_QueueThatWaitsForItsRateReservesNoPlace(t *testing.T) {
 
 	busy.share.giveBack(1)
 	p.stepLimit(busy)
-	p.wantTake(slow, 1, 0) // the rate is used up
+	p.wantTake(slow, 2, 0) // the rate is used up
 	equal(t, "waits for a place", slow.share.isFull(), false)
 	p.wantTake(busy, 1, 1)
+}
+
+func TestLimit_WaitingQueueKeepsItsTurnWhileTheLimitIsFull(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t)
+	busy, starved := p.queue("batch", 1), p.queue("chat", 1)
+	busy.Rate = 1000
+	p.wantTake(busy, 1, 1)
+	p.wantTake(starved, 1, 0)
+	p.wantTake(starved, 1, 0)
+
+	busy.share.giveBack(1)
+	p.stepLimit(busy)
+	p.clock.Advance(time.Second)
+	p.wantTake(busy, 1, 0)
 }
 
 func TestRenewal_KeepsThePlacesOfLongCallsWithFewWrites(t *testing.T) {
@@ -269,6 +303,19 @@ func TestRenewal_KeepsThePlacesOfLongCallsWithFewWrites(t *testing.T) {
 	rows, err := p.DB.Read(p.Context(), p.settingsKey(q.limitID()))
 	p.must(err)
 	equal(t, "stored holders", p.decode(q.limitID(), rows[0]).holders, "[]")
+}
+
+func TestRenewal_IsNotPostponedByTakesThatGetNothing(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t)
+	q := p.queue("chat", 1)
+	p.wantTake(q, 1, 1)
+	for range 60 {
+		p.clock.Advance(time.Second)
+		p.wantTake(q, 1, 0)
+		p.stepLimit(q)
+		p.wantInUse(1)
+	}
 }
 
 func TestRenewal_FailedReturnIsRepeated(t *testing.T) {

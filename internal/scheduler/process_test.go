@@ -46,7 +46,7 @@ type scriptedDB struct {
 	store.DB
 	lineage string
 	on      map[string]func(call func() error) error
-	calls   atomic.Int64
+	calls   atomic.Int64 // round trips: an update needs another for each row that it has not declared
 }
 
 func (db *scriptedDB) Lineage() string { return db.lineage }
@@ -60,6 +60,13 @@ func (db *scriptedDB) call(name string, call func() error) error {
 }
 
 func (db *scriptedDB) Update(ctx context.Context, op store.Op) error {
+	decide, runs := op.Decide, 0
+	op.Decide = func(tx *store.Tx) error {
+		if runs++; runs > 1 {
+			db.calls.Add(1)
+		}
+		return decide(tx)
+	}
 	return db.call(op.Name, func() error { return db.DB.Update(context.WithoutCancel(ctx), op) })
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/worker"
@@ -58,6 +59,54 @@ func TestTurn_DoesNotOverlapAnother(t *testing.T) {
 	p.wantTurn(q, 1)
 }
 
+func TestTurn_TakesTheWorkerOfAHungAttempt(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t)
+	q := p.queue("mail", 0)
+	p.enqueue(q, 1, false)
+
+	q.Run = func(context.Context, *job) Result {
+		p.clock.Advance(q.Timeout + storeTimeout)
+		p.db.on["list"] = fail // so that the next turn does not take the job over
+		_, _ = p.turn(q)
+		equal(t, "busy workers", q.load.running, 0)
+		return Result{}
+	}
+	p.wantTurn(q, 1)
+}
+
+func TestTurn_RecordsThatALateBacklogIsWatched(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t)
+	q := p.queue("mail", 0)
+	q.WatchBacklog = true
+	p.enqueue(q, 1, false)
+
+	p.clock.Advance(maxWatchGap + time.Second)
+	p.wantTurn(q, 1)
+	equal(t, "watched", q.Watched(p.Context(), epoch), true)
+}
+
+func TestTurn_KeepsTheRestOfItsSampleUnlessAnotherReplicaHasIt(t *testing.T) {
+	t.Parallel()
+	for _, raced := range []bool{false, true} {
+		p := newProcess(t)
+		q := p.queue("mail", 0)
+		p.enqueue(q, 2*pageSize, false)
+		if raced {
+			other := p.replica()
+			p.db.on["job.claim"] = func(claim func() error) error {
+				_, err := other.turn(other.queue("mail", 0))
+				return errors.Join(err, claim())
+			}
+		}
+
+		p.loopTurn(q)
+		equal(t, "keeps the rest", len(q.rest.candidates) > 0, !raced)
+		equal(t, "wake", nextWake(q.wake), 0)
+	}
+}
+
 func TestTurn_GuardedQueueWaitsForTheCheck(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t)
@@ -109,6 +158,27 @@ func TestPause_TakesEffectWithinASecond(t *testing.T) {
 		}
 		equal(t, "queries", p.queries(func() { p.wantTurn(q, 0) }), 2) // the scan and the settings
 	}
+}
+
+func TestPause_HintedTurnReadsTheSettingsDuringItsScan(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t)
+		q := p.queue("mail", 0)
+		p.wantTurn(q, 0)
+		p.enqueue(q, 1, false)
+
+		for name, delay := range map[string]time.Duration{"list": time.Second, "read": 2 * time.Second} {
+			p.db.on[name] = func(query func() error) error {
+				time.Sleep(delay)
+				return query()
+			}
+		}
+		began := time.Now()
+		q.wake.MarkHinted()
+		p.wantTurn(q, 1)
+		equal(t, "duration", time.Since(began), 2*time.Second)
+	})
 }
 
 func TestPause_SettingsAreReadOnlyWhenNeeded(t *testing.T) {
@@ -197,6 +267,18 @@ func TestRate_TurnSleepsForACallThatIsAllowedSoon(t *testing.T) {
 	equal(t, "time for three calls", p.clock.Now().Sub(epoch), time.Second)
 }
 
+func TestRate_TurnDoesNotSleepUnlessACallIsWaiting(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t)
+	q := p.queue("mail", 0)
+	q.Rate = 2
+	p.enqueue(q, 1, false)
+	p.wantTurn(q, 1)
+
+	p.wantTurn(q, 0)
+	equal(t, "time slept", p.clock.Now().Sub(epoch), 0)
+}
+
 func TestRate_LongWaitDelaysOnlyCalls(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t)
@@ -272,11 +354,13 @@ func TestPace_BusyQueueScansAgainWhenAWorkerIsFree(t *testing.T) {
 	p := newProcess(t)
 	q := p.queue("mail", 0)
 	running := candidate{due: epoch}
-	q.load.start(running, epoch)
-	q.load.start(running, epoch)
 	fill := func() { q.planNextTurn(sample{candidates: []candidate{running}}, 0, 0, 0) }
 
 	fill()
+	equal(t, "scans without running attempts", q.awaitTurn(p.Context()), true)
+
+	q.load.start(running, epoch)
+	q.load.start(running, epoch)
 	equal(t, "scans immediately", q.awaitTurn(p.Context()), false)
 	equal(t, "wake", nextWake(q.wake), turnPause)
 	p.clock.Advance(turnPause)

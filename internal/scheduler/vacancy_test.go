@@ -95,6 +95,30 @@ func TestVacancy_PlaceFreedDuringAFailingTakeIsFound(t *testing.T) {
 	}
 }
 
+func TestVacancy_TakeOfAnotherQueueDoesNotCancelALook(t *testing.T) {
+	t.Parallel()
+	p, q, free := waitingForAnother(t)
+	free()
+	p.PlacesFreed("model")
+	p.wantTake(p.queue("batch", 1), 1, 0)
+
+	p.stepLimit(q)
+	equal(t, "wake of the queue", nextWake(q.wake), 0)
+}
+
+func TestVacancy_OnlyAWaitingQueueDefersItsScanToAReturnedPlace(t *testing.T) {
+	t.Parallel()
+	for wanted, scans := range map[int]bool{2: true, 3: false} {
+		p := newProcess(t)
+		q := p.queue("chat", 2)
+		p.wantTake(q, wanted, 2)
+		p.clock.Advance(sharedPause)
+
+		q.share.giveBack(1)
+		equal(t, "scans", q.share.mayScan(p.clock.Now(), false), scans)
+	}
+}
+
 func TestVacancy_FailedLookCountsAsAnOutage(t *testing.T) {
 	t.Parallel()
 	p, q, _ := waitingForAnother(t)
@@ -114,6 +138,7 @@ func TestVacancy_PollOfAWaitingQueueCostsOneRead(t *testing.T) {
 	p, q, free := waitingForAnother(t)
 	p.enqueue(q, 1, false)
 	p.clock.Advance(time.Second)
+	p.stepLimit(q) // a step without a look does not delay the next
 
 	equal(t, "queries of the turn", p.loopTurn(q), 0)
 	equal(t, "wake of the limit's task", nextWake(&q.share.limit.wake), 0)
@@ -226,4 +251,17 @@ func TestOffer_OwnQueuesHaveAMomentToTakeAPlace(t *testing.T) {
 		p.stepLimit(q)
 		equal(t, "offers", p.offers, wantOffers)
 	}
+}
+
+func TestOffer_SingleStepKeepsNoPlaceForItsOwnQueues(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t)
+	q := p.queue("chat", 1)
+	p.wantTake(q, 2, 1)
+
+	q.share.giveBack(1)
+	freed, err := q.share.limit.step(p.Context())
+	p.must(err)
+	equal(t, "result of the step", freed, 1)
+	equal(t, "offers", p.offers, 1)
 }
