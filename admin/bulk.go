@@ -219,10 +219,10 @@ func (b *button) add(t Request) {
 	if b.Kind == CallAgain && (t.hasDeadline || t.Job) {
 		b.warn("This lifts any deadline, so it also runs work that has expired.")
 	}
-	wholeSaga := t.Saga != nil && t.Saga.Status == step.Running // canceling t cancels its saga
 	if b.Kind == Cancel && t.Job { // an attempt can begin while the page is open
 		b.warn("An attempt that is already running may still take effect.")
 	}
+	wholeSaga := t.Saga != nil && t.Saga.Status == step.Running // canceling t cancels its saga
 	if b.Kind == Cancel && t.SagaID != "" && !wholeSaga {
 		b.warn("A step's saga is undone.")
 	}
