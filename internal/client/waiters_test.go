@@ -207,9 +207,18 @@ func TestWait_ReportsARecordThatARestoreHasRemoved(t *testing.T) {
 	inVirtualTime(t, func(a *apptest.App) {
 		web, _ := hintingRenderer(a, renderAfter(0))
 		rewind := web.Snapshot()
+
+		// Only the poller may rewind, because that must not race with its reads.
+		var restoreNow atomic.Bool
+		web.Database.Intercept = func(_ string, call func() error) error {
+			if restoreNow.Swap(false) {
+				rewind()
+			}
+			return call()
+		}
 		ended := web.waitInBackground(web.start("k"))
 
-		rewind()
+		restoreNow.Store(true)
 		apptest.Equal(a, "code", retrytype.CodeOf(<-ended), retrytype.CodeNotFound)
 	})
 }
