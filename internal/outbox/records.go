@@ -113,7 +113,7 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 			}
 			candidates = slices.DeleteFunc(candidates, func(row Row) bool { return s.exclude[row.Slot] })
 
-			rows, err := r.load(ctx, c, s, start, candidates)
+			rows, err := r.load(ctx, c, s, candidates)
 			cursor.More = cursor.More || len(rows) == 0 // the candidates are gone, so scan again soon
 			return rows, err
 		}
@@ -135,9 +135,9 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 
 // load rereads the candidate events after their partitions (slots) have been leased, and returns
 // those that remain, with their bodies. It releases the partitions that have none left.
-func (r Records) load(ctx context.Context, c ClaimParams, s *scan, start Cursor, candidates []Row) ([]Row, error) {
+func (r Records) load(ctx context.Context, c ClaimParams, s *scan, candidates []Row) ([]Row, error) {
 	s.maxBlob = maxListedBlob
-	rows, err := s.confirm(ctx, start, candidates)
+	rows, err := s.confirm(ctx, candidates)
 	if err == nil {
 		rows, err = s.loadBodies(ctx, rows)
 	}

@@ -58,6 +58,8 @@ type scan struct {
 	limit   int
 	exclude slotSet
 	maxBlob int
+	reader  *reader // if set, the scan reserves the ordering groups that it takes
+	until   *Row    // if set, the scan ends once it has taken this row
 
 	// If narrow is set, only these ordering groups are read. Each is read from its start, because a
 	// cursor could pass an event that commits late, and the next one would then overtake it.
@@ -69,10 +71,14 @@ type scan struct {
 	queries        int
 	rows           []Row
 	bytes, skipped int
+	beforeRows     Cursor // the last position before the first of rows
 	end            Cursor
 }
 
 func (s *scan) full() bool {
+	if s.until != nil && len(s.rows) > 0 && s.rows[len(s.rows)-1].same(*s.until) {
+		return true
+	}
 	return len(s.rows) >= s.limit || s.bytes >= maxBatchBytes || s.skipped >= maxSkipped
 }
 
@@ -123,6 +129,7 @@ func (s *scan) from(ctx context.Context, start Cursor) ([]Row, Cursor, error) {
 	s.seen = s.seen[:0]
 	s.seenAll = false
 	s.queries = 0
+	s.beforeRows = start
 	never := func(*Row) bool { return false }
 
 	if s.narrow {
@@ -196,12 +203,15 @@ func (s *scan) collect(ctx context.Context, prefix, after []store.Value, stop fu
 			// Another relay has leased this slot. The row does not count as skipped, because the next
 			// query jumps past the slot, which thus costs at most one page.
 			case s.exclude[row.Slot]:
-			case row.Group == blocked || row.retries.NextAt.After(s.now):
+			case row.Group == blocked || !s.mayTake(row):
 				blocked = row.Group
 				s.skipped++
 			default:
 				s.rows = append(s.rows, *row)
 				s.bytes += row.size
+			}
+			if len(s.rows) == 0 {
+				s.beforeRows = s.end
 			}
 		}
 		if len(page) < list.Limit {
@@ -225,20 +235,30 @@ func (s *scan) collect(ctx context.Context, prefix, after []store.Value, stop fu
 	return nil
 }
 
+// mayTake reports whether row is due, and no other scan of this process has reserved its ordering group.
+func (s *scan) mayTake(row *Row) bool {
+	if row.retries.NextAt.After(s.now) {
+		return false
+	}
+	return s.reader == nil || s.reader.reserve(s, row.Group)
+}
+
 // confirm repeats the scan that found candidates, so that no event is sent before an earlier one of
 // its ordering group. A scan is not a snapshot, so the first scan may have missed an earlier event
 // that committed while it ran. The second scan begins after that commit, and sees the event. confirm
-// returns each group's rows up to its last candidate.
+// returns each group's rows up to its last candidate. It leaves out the groups that the first scan
+// has skipped on its way to the candidates.
 //
 // That orders the events of one transaction only if they become visible together, which DynamoDB does
 // not promise.
-func (s *scan) confirm(ctx context.Context, start Cursor, candidates []Row) ([]Row, error) {
+func (s *scan) confirm(ctx context.Context, candidates []Row) ([]Row, error) {
 	last := make(map[string]int64, len(candidates))
 	for _, row := range candidates {
 		last[row.Group] = row.Seq
 	}
 
-	rows, _, err := s.from(ctx, start)
+	s.until = &candidates[len(candidates)-1]
+	rows, _, err := s.from(ctx, s.beforeRows)
 	return slices.DeleteFunc(rows, func(row Row) bool {
 		seq, seen := last[row.Group]
 		return !seen || row.Seq > seq
