@@ -70,11 +70,13 @@ const (
 // MaxWait returns how long a step may wait for new work.
 func MaxWait(ctx context.Context) time.Duration { return runnerOf(ctx).maxWait }
 
+// Help starts one more concurrent step, up to Loop.Concurrency, for a step that has left work behind.
+func Help(ctx context.Context) { runnerOf(ctx).startHelper() }
+
 // HelpWhileSlow keeps one slow item from delaying the others. At each interval until stop is called,
 // one more concurrent step starts, up to Loop.Concurrency.
 func HelpWhileSlow(ctx context.Context, interval time.Duration) (stop func()) {
-	r := runnerOf(ctx)
-	return Repeat(ctx, r.config.Clock, interval, func(context.Context) { r.startHelper() })
+	return Repeat(ctx, runnerOf(ctx).config.Clock, interval, Help)
 }
 
 // Substitute keeps a slow step from holding up its loop. Once delay has passed, another copy of the
