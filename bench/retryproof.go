@@ -118,7 +118,7 @@ func retryproofPipeline(t *trial, b broker) (publishFunc, error) {
 			_, err = tx.Exec(ctx, insertApplied, e.ID, e.Group)
 		}
 		return err
-	}, retryproof.SubscriptionConfig{BatchSize: 128, Concurrency: 4})
+	}, retryproof.SubscriptionConfig{BatchSize: 128})
 	t.background(client.Run)
 	return t.publisher(client), err
 }
