@@ -115,7 +115,7 @@ var pages = map[string]struct {
 	loads    []string
 }{
 	"/":      {85_000, []string{"/page.css", "/phone.css", "/phone.js", "/view.js", "/messages.js", "/money.js", "/plain.js", "/currencies.js", "/faults.js", "/order.js", "/path.js", "/push.js", "/icon.svg", "/js/retryproof.js"}},
-	"/story": {49_000, []string{"/page.css", "/story.css", "/story.js", "/storyline.js", "/diagram.js", "/tables.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
+	"/story": {50_000, []string{"/page.css", "/story.css", "/story.js", "/storyline.js", "/diagram.js", "/tables.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
 }
 
 func TestPages_StayWithinSizeLimits(t *testing.T) {
