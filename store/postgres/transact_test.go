@@ -42,6 +42,41 @@ func TestTransact_Conformance(t *testing.T) {
 	})
 }
 
+func TestReadOnly_RollbackOfACursorKeepsOuterWork(t *testing.T) {
+	t.Parallel()
+	eachDriver(t, func(t *testing.T, open openFixture) {
+		fx := open(t, application(t))
+		must(t, fx.Run(t, func(ctx context.Context, tx txtest.Tx) error {
+			reading, err := fx.BeginReadOnly(ctx)
+			must(t, err)
+			must(t, reading.Exec(ctx, "DECLARE due CURSOR FOR SELECT generate_series(1, 2)"))
+			for id := range 2 {
+				must(t, reading.Exec(ctx, "FETCH 1 FROM due"))
+				must(t, txtest.Publish(ctx, tx, id))
+			}
+			must(t, reading.Exec(ctx, "CLOSE due"))
+			return reading.Rollback(ctx)
+		}))
+		fx.Want(t, "[]", "[0 1]")
+	})
+}
+
+func TestReadOnly_IsInheritedByItsSavepoints(t *testing.T) {
+	t.Parallel()
+	fx := fixtureOf(newStore(t, application(t), testConfig(t)))
+	must(t, fx.Run(t, func(ctx context.Context, tx txtest.Tx) error {
+		reading, err := fx.BeginReadOnly(ctx)
+		must(t, err)
+		inner, err := reading.Native.(pgx.Tx).Begin(ctx)
+		must(t, err)
+
+		must(t, txtest.Publish(ctx, tx, 1))
+		must(t, inner.Rollback(ctx))
+		return reading.Rollback(ctx)
+	}))
+	fx.Want(t, "[]", "[1]")
+}
+
 func TestRequests_Conformance(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, open openFixture) {
