@@ -44,6 +44,7 @@ func RunLocks[T any](t *testing.T, open func(t *testing.T, poolSize int) (Fixtur
 	})
 	run("CommitHooksBehindAMigration", 24, func(s *lockedShop[T]) { s.hooksBehindMigration(lockOrders) })
 	run("ResultsWithACommitHook", smallPool, (*lockedShop[T]).resultsWithCommitHook)
+	run("InnerTransactions", smallPool, func(s *lockedShop[T]) { s.innerTransaction(smallPool) })
 	run("Retries", smallPool, func(s *lockedShop[T]) { s.retries(nil) })
 	run("RetriesWithAPrepareHook", smallPool, func(s *lockedShop[T]) {
 		s.retries(func(context.Context, T, int) error { return nil })
@@ -309,6 +310,36 @@ func (s *lockedShop[T]) retries(prepare func(context.Context, T, int) error) {
 
 	s.await("the retries to begin", func() bool { return begun.Load() == lockedRecords })
 	s.wantUnrelatedWorkToFinish()
+}
+
+// innerTransaction begins a separate transaction inside the last one for which the pool has room. If that
+// took the spare connection, a read without the transaction's context would wait for it forever.
+func (s *lockedShop[T]) innerTransaction(poolSize int) {
+	others := newGate(s.T)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer others.open()
+	for range poolSize - 2 {
+		running.Go(func() {
+			_ = s.client.Transact(s.Context(), func(context.Context, T) error {
+				others.wait()
+				return nil
+			})
+		})
+	}
+	s.await("the other transactions to begin", func() bool { return others.entered.Load() == int64(poolSize-2) })
+
+	Must(s, s.client.Transact(s.Context(), func(context.Context, T) error {
+		ctx, cancel := context.WithTimeout(s.Context(), 250*time.Millisecond)
+		defer cancel()
+
+		err := s.client.Transact(ctx, func(context.Context, T) error {
+			s.Error("the inner transaction has taken the spare connection")
+			return nil
+		})
+		WantNotDone(s, err, retrytype.CodeUnavailable)
+		return s.fx.Exec(s.Context(), "SELECT 1")
+	}))
 }
 
 func (s *lockedShop[T]) wantSucceeded(op *retryproof.Runner[T, int, int, int], n int) {
