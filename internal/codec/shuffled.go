@@ -46,23 +46,34 @@ func (t orderTrial) pass() {
 	}
 }
 
-// countSets returns how many sets in v have more than one member. It reads no other map in a field, because
-// that may be a cache, which goroutines share.
+// countSets returns how many sets in v have more than one member. It reads no other map in a field, and no
+// private slice, because those may be caches, which goroutines share.
 func countSets(v reflect.Value) (n int) {
-	if v.Kind() == reflect.Map && v.Len() > 1 {
-		return 1
-	}
-	if v.Kind() != reflect.Struct {
-		return 0
-	}
-
-	for i := range v.NumField() {
-		if field := v.Field(i); field.Kind() == reflect.Struct || isSet(indirect(field.Type())) {
-			n += countSets(reflect.Indirect(field))
+	switch v.Kind() {
+	case reflect.Map:
+		if v.Len() > 1 {
+			return 1
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			field := v.Field(i)
+			isPublicList := field.Kind() == reflect.Slice && field.CanInterface()
+			if isPublicList || isStructOrSet(field.Type()) {
+				n += countSets(reflect.Indirect(field))
+			}
+		}
+	case reflect.Slice:
+		if !isStructOrSet(v.Type().Elem()) {
+			return 0
+		}
+		for i := range v.Len() {
+			n += countSets(reflect.Indirect(v.Index(i)))
 		}
 	}
 	return n
 }
+
+func isStructOrSet(t reflect.Type) bool { return t.Kind() == reflect.Struct || isSet(indirect(t)) }
 
 func isSet(t reflect.Type) bool {
 	return t.Kind() == reflect.Map && (t.Elem().Size() == 0 || t.Elem().Kind() == reflect.Bool)

@@ -42,6 +42,20 @@ func (s *grants) UnmarshalText(text []byte) error {
 	return nil
 }
 
+// post has a marshal method, but leaves decoding to encoding/json.
+type post struct{ Tags set[string] }
+
+func (p post) MarshalJSON() ([]byte, error) {
+	type plain post
+	return json.Marshal(plain(p))
+}
+
+// feed has its sets in the elements of a slice.
+type feed struct{ Entries []struct{ Tags set[string] } }
+
+func (f feed) MarshalJSON() ([]byte, error)     { return json.Marshal(f.Entries) }
+func (f *feed) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &f.Entries) }
+
 func TestEncode_AlwaysAcceptsASetInRandomOrder(t *testing.T) {
 	t.Parallel()
 	type input struct {
@@ -49,14 +63,18 @@ func TestEncode_AlwaysAcceptsASetInRandomOrder(t *testing.T) {
 		Tags   set[string]
 		Scopes *grants
 		Card   *Sealed[int]
+		Post   *post
+		Feed   *feed
 	}
 
 	for name, in := range map[string]input{
-		"two in an any":       {Extra: setOf("a", "b")},
-		"nine in an any":      {Extra: map[string]any{"ids": setOf(1, 2, 3, 4, 5, 6, 7, 8, 9)}},
-		"beside a ciphertext": {Extra: setOf("a", "b", "c"), Card: &Sealed[int]{1}},
-		"in a typed field":    {Tags: setOf("a", "b")},
-		"in a private field":  {Scopes: &grants{setOf("read", "write")}},
+		"two in an any":          {Extra: setOf("a", "b")},
+		"nine in an any":         {Extra: map[string]any{"ids": setOf(1, 2, 3, 4, 5, 6, 7, 8, 9)}},
+		"beside a ciphertext":    {Extra: setOf("a", "b", "c"), Card: &Sealed[int]{1}},
+		"in a typed field":       {Tags: setOf("a", "b")},
+		"in a private field":     {Scopes: &grants{setOf("read", "write")}},
+		"in a marshaler":         {Post: &post{setOf("a", "b")}},
+		"in a marshaler's slice": {Feed: &feed{[]struct{ Tags set[string] }{{setOf("a", "b")}}}},
 	} {
 		fingerprints := map[string]bool{}
 		for range 200 {
