@@ -37,7 +37,7 @@ const (
 
 	// lockWait is the longest that the first replica is paused while a second one handles a
 	// concurrent duplicate. A duplicate that takes longer is assumed to be waiting for the first
-	// replica's locks.
+	// replica's locks. It also bounds the wait for a [turn].
 	lockWait = 500 * time.Millisecond
 )
 
@@ -120,7 +120,7 @@ func (s *scenario) run(ctx context.Context) error {
 
 // start builds a new replica of the application.
 func (s *scenario) start(ctx context.Context) (*replica, error) {
-	r := &replica{world: s.world}
+	r := &replica{world: s.world, turn: newTurn()}
 	r.ctx, r.crash = context.WithCancel(ctx)
 
 	config := s.Config
