@@ -196,7 +196,9 @@ func viaMiddleware(p *process, ops ...payment) (http.Handler, error) {
 	return middleware.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, err := ops[0].Call(r.Context(), r.Header.Get("Idempotency-Key"), cart{}); err != nil {
 			w.WriteHeader(http.StatusBadGateway)
+			return
 		}
+		w.WriteHeader(http.StatusOK)
 	})), nil
 }
 
