@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"html"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -32,15 +33,18 @@ func report(out string, r results) string {
 	b.WriteString(table(done))
 
 	b.WriteString("\n## Commands and conditions\n")
-	conditions := ""
-	for i, s := range done {
+	commands := map[string][]string{} // by conditions
+	for _, s := range done {
 		run := r[s.name]
-		if run.Conditions != conditions {
-			conditions = run.Conditions
-			fmt.Fprintf(&b, "\n%s\n\n", conditions)
+		if !slices.Contains(commands[run.Conditions], run.Command) {
+			commands[run.Conditions] = append(commands[run.Conditions], run.Command)
 		}
-		if !slices.ContainsFunc(done[:i], func(o scenario) bool { return r[o.name].Command == run.Command }) {
-			fmt.Fprintf(&b, "- `%s`\n", run.Command)
+	}
+
+	for _, conditions := range slices.Sorted(maps.Keys(commands)) {
+		fmt.Fprintf(&b, "\n%s\n\n", conditions)
+		for _, command := range commands[conditions] {
+			fmt.Fprintf(&b, "- `%s`\n", command)
 		}
 	}
 	return b.String()
