@@ -42,7 +42,7 @@ func (a *Approvals) Ask(ctx context.Context, tx *sql.Tx, scope retryproof.Scope,
 }
 
 // Approve lets a request run now. It fails with retrytype.CodeStateChanged if the request has expired, was
-// denied or has begun.
+// denied or has begun. Once the request has ended, that error is a *retryproof.EndedError.
 func (a *Approvals) Approve(ctx context.Context, tx *sql.Tx, scope retryproof.Scope, approver string) error {
 	if err := a.Request.Reschedule(ctx, tx, scope); err != nil {
 		return err

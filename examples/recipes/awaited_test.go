@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/examples/recipes"
 	"github.com/retryproof/retryproof/retrytest"
 	"github.com/retryproof/retryproof/retrytype"
@@ -214,7 +213,12 @@ func TestApprovals_CallOnlyWhatWasApproved(t *testing.T) {
 		transact(t, env.Client, func(ctx context.Context, tx *sql.Tx) error {
 			return approvals.Request.GiveUp(ctx, tx, scopeOf("ann", "denied"))
 		})
-		operate(t, env, admin.Retry, id("forced"))
+		check(t, approvals.Request.RetryNow(t.Context(), id("forced"), "olga"))
+		env.Drain()
+		forced, err := approvals.Request.Get(t.Context(), id("forced"))
+		check(t, err)
+		equal(t, "state after a forced retry", forced.State, retrytype.StateFailed)
+
 		env.Advance(47 * time.Hour)
 		check(t, approve("approved"))
 		env.Advance(2 * time.Hour)
@@ -222,7 +226,11 @@ func TestApprovals_CallOnlyWhatWasApproved(t *testing.T) {
 		for key, want := range endings {
 			_, err := approvals.Request.Wait(t.Context(), id(key))
 			equal(t, key, failureCode(err), want)
-			equal(t, "a late approval of "+key, retrytype.CodeOf(approve(key)), retrytype.CodeStateChanged)
+
+			err = approve(key)
+			_, ended := errors.AsType[*retryproof.EndedError](err)
+			equal(t, "a late approval of "+key, retrytype.CodeOf(err), retrytype.CodeStateChanged)
+			equal(t, "the approver learns the end of "+key, ended, true)
 		}
 		equal(t, "commands", fmt.Sprint(ran), "[approved]")
 	})

@@ -27,7 +27,7 @@ func (c *change) checkUncalled(lostBefore time.Time) error {
 		return ErrNotFound
 	case c.row.record.State == Void:
 		return errCanceled
-	case c.Job && c.row.record.State.Final():
+	case c.row.record.State.Final():
 		return c.row.record.endedError()
 	case c.row.inOtherRegion(c.Service):
 		return errOtherRegion
