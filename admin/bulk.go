@@ -216,7 +216,7 @@ func (b *button) add(t Request) {
 		b.Question = fmt.Sprintf("Call %s again? Possible duplicates: up to %d.", t.Operation, b.Duplicates)
 	}
 	// A job that has failed for another reason no longer stores its deadline.
-	if b.Kind == CallAgain && (t.hasDeadline || t.Job) {
+	if b.Kind == CallAgain && (!t.deadline.IsZero() || t.Job) {
 		b.warn("This lifts any deadline, so it also runs work that has expired.")
 	}
 	if b.Kind == Cancel && t.Job { // an attempt can begin while the page is open

@@ -57,7 +57,7 @@ func nextForEnded(r *Request, rec *engine.Record) Next {
 		return ended(r.Reason)
 	case rec.Job && rec.State == engine.Void && control.CancelWarning(rec) != "":
 		return ended("It was canceled. " + sentence(control.CancelWarning(rec)))
-	case rec.State == engine.Failed && r.hasDeadline:
+	case rec.State == engine.Failed && !r.deadline.IsZero():
 		return ended(reasonForFailure(rec, ""))
 	case rec.State == engine.Failed && rec.API != engine.APIStart:
 		return ended("It has failed, and a retry of the request gets the same failure.")
@@ -223,6 +223,9 @@ func (r *Request) blocked(notRunning bool, now time.Time) {
 		causes = append(causes, "It is also scheduled for later, and is due in "+span(wait)+".")
 	} else if wait > 0 {
 		causes = append(causes, "Its next attempt is also not due for another "+span(wait)+".")
+	}
+	if !r.deadline.IsZero() && !now.Before(r.deadline) {
+		causes = append(causes, "Its deadline has passed, so no call starts even then.")
 	}
 
 	switch {

@@ -156,8 +156,9 @@ type Request struct {
 	// DeadLetter is set by [Admin.Request] for the ID of a dead letter.
 	DeadLetter *DeadLetter `json:"dead_letter,omitempty"`
 
-	owner       owner
-	hasDeadline bool
+	owner    owner
+	deadline time.Time
+	canceled bool // it was voided by a cancel, and not by the resolution of a call in doubt
 }
 
 // Evidence is an entry in the history of an operation, such as an operator's decision on its
@@ -206,7 +207,8 @@ func (a *Admin) requestOfOperation(rec *engine.Record) Request {
 		ScheduledAt: rec.StartAt,
 		ExpiresAt:   rec.ExpiresAt,
 		owner:       ownerOf(rec),
-		hasDeadline: !rec.Deadline().IsZero(),
+		deadline:    rec.Deadline(),
+		canceled:    rec.State == engine.Void && (rec.Job || rec.Calls == 0),
 	}
 	r.SettledByHand = rec.Debt == engine.DebtSettled
 	neverAttempted := rec.API == engine.APIStart && rec.Tries == 0 && rec.Calls == 0

@@ -220,7 +220,7 @@ func (v *view) Timeline(r Request) []milestone {
 	add := func(kinds ...string) {
 		for _, e := range r.Evidence {
 			if slices.Contains(kinds, e.Kind) {
-				all = append(all, milestoneOf(e))
+				all = append(all, milestoneOf(r, e))
 			}
 		}
 	}
@@ -296,7 +296,7 @@ func attemptsOf(r Request) (all []milestone) {
 // leaseToken matches the actor of an entry that an attempt has written.
 var leaseToken = regexp.MustCompile(`^([a-z]+-)?[0-9a-f]{32}$`)
 
-func milestoneOf(e Evidence) milestone {
+func milestoneOf(r Request, e Evidence) milestone {
 	e.Actor = leaseToken.ReplaceAllString(e.Actor, "the service")
 	m := milestone{Detail: e.Detail, At: e.At}
 	switch e.Kind {
@@ -310,10 +310,19 @@ func milestoneOf(e Evidence) milestone {
 		m.Title, m.Tone = "Conflict reported by "+e.Actor, Bad
 	case engine.EvidenceResolution:
 		m.Title = "Outcome recorded by " + e.Actor
+		if isCancel(r, e) {
+			m.Title = "Cancel requested by " + e.Actor
+		}
 	default:
 		m.Title = "Action by " + e.Actor
 	}
 	return m
+}
+
+// isCancel reports whether the resolution e records the cancel of r, which is stored as its last resolution.
+func isCancel(r Request, e Evidence) bool {
+	isLater := func(other Evidence) bool { return other.Kind == engine.EvidenceResolution && other.At.After(e.At) }
+	return r.canceled && !slices.ContainsFunc(r.Evidence, isLater)
 }
 
 func endOf(r Request) milestone {

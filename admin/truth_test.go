@@ -53,6 +53,50 @@ func TestCancel_OfAJobSaysWhatItHasNotPrevented(t *testing.T) {
 	}
 }
 
+func TestTimeline_TellsACancelFromAManualResolution(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	var running string
+	running = s.startMail(must(retryproof.DefineJob(s.client, "mail", func(context.Context, mail) error {
+		s.submit(s.Admin, command(admin.Cancel, running), admin.Done)
+		return nil
+	})))
+	s.runMail(1)
+
+	equal(t, "Start", s.client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		_, err := s.pay.Start(ctx, tx, scope("ann", "uncalled"), "EUR 5")
+		return err
+	}), nil)
+	uncalled := string(s.pay.ID(scope("ann", "uncalled")))
+	s.submit(s.Admin, command(admin.Cancel, uncalled), admin.Done)
+
+	resolved := s.oldUnknown("ann", "resolved")
+	s.submit(s.Admin, resolution(retrytype.StateVoid, "", resolved), admin.Done)
+
+	for id, canceled := range map[string]bool{running: true, uncalled: true, resolved: false} {
+		equal(t, "a cancel of "+id, s.shows("request?id="+id, "Cancel requested by olga"), canceled)
+		equal(t, "a resolution of "+id, s.shows("request?id="+id, "Outcome recorded by olga"), !canceled)
+	}
+}
+
+func TestNext_SaysThatAResumeDoesNotStartWorkPastItsDeadline(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	job := must(retryproof.DefineJob(s.client, "mail", func(context.Context, mail) error { return nil }))
+	s.step("recover:mail")
+	s.submit(s.Admin, command(admin.Pause, "operation/mail"), admin.Done)
+	id := s.startMail(job, retryproof.GiveUpAt(s.clock.Now().Add(time.Minute)))
+
+	const cause = "deadline has passed"
+	equal(t, "before the deadline", strings.Contains(s.request(id).Next.Text, cause), false)
+	s.clock.Advance(2 * time.Minute)
+	equal(t, "after the deadline", strings.Contains(s.request(id).Next.Text, cause), true)
+
+	s.submit(s.Admin, command(admin.Resume, "operation/mail"), admin.Done)
+	s.runMail(1)
+	equal(t, "state", s.request(id).State, retrytype.StateFailed)
+}
+
 func TestSagas_ListsEachOnceWhetherOrNotItWasPickedUp(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
