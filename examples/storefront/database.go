@@ -56,33 +56,44 @@ type querier interface {
 
 // readOrder returns an order with its unfinished payments, or sql.ErrNoRows.
 func readOrder(ctx context.Context, db querier, id string) (order, error) {
-	const selectOrder = `SELECT buyer, item, cents, state, paid_with, failure, expires_at, charge_endpoint, charge_key
+	// Read the payments first. Otherwise one that succeeds between the two queries would leave an open
+	// order without an open payment, and its buyer would be told that they were not charged.
+	unfinished, err := readUnfinishedPayments(ctx, db, id)
+	if err != nil {
+		return order{}, err
+	}
+
+	const query = `SELECT buyer, item, cents, state, paid_with, failure, expires_at, charge_endpoint, charge_key
 		FROM orders WHERE id = $1`
-	o := order{ID: id}
-	row := db.QueryRowContext(ctx, selectOrder, id)
-	err := row.Scan(&o.Buyer, &o.Item, &o.Cents, &o.State, &o.PaidWith, &o.Failure, &o.ExpiresAt,
+	o := order{ID: id, Unfinished: unfinished}
+	row := db.QueryRowContext(ctx, query, id)
+	err = row.Scan(&o.Buyer, &o.Item, &o.Cents, &o.State, &o.PaidWith, &o.Failure, &o.ExpiresAt,
 		&o.Charge.Endpoint, &o.Charge.Key)
 	if err != nil {
 		return order{}, err
 	}
 	o.Charge.Caller = o.Buyer
+	return o, nil
+}
 
-	const selectPayments = `SELECT id, status, url, reuse_until FROM payments
+func readUnfinishedPayments(ctx context.Context, db querier, orderID string) ([]payment, error) {
+	const query = `SELECT id, status, url, reuse_until FROM payments
 		WHERE order_id = $1 AND status IN ('waiting', 'processing')`
-	rows, err := db.QueryContext(ctx, selectPayments, id)
+	rows, err := db.QueryContext(ctx, query, orderID)
 	if err != nil {
-		return order{}, err
+		return nil, err
 	}
 	defer func() { _ = rows.Close() }()
 
+	var payments []payment
 	for rows.Next() {
 		var p payment
 		if err := rows.Scan(&p.ID, &p.Status, &p.LinkURL, &p.ReuseUntil); err != nil {
-			return order{}, err
+			return nil, err
 		}
-		o.Unfinished = append(o.Unfinished, p)
+		payments = append(payments, p)
 	}
-	return o, rows.Err()
+	return payments, rows.Err()
 }
 
 // markPaid commits once for each paid order. Start the job that ships the goods here, in tx.

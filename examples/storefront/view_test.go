@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"database/sql"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
@@ -125,6 +127,50 @@ func TestOrder_NewAttemptClearsAnEarlierFailure(t *testing.T) {
 
 		attempt(order)
 		f.wantFailure(order, "")
+	}
+}
+
+// interleaved is a querier that calls between after its first query, and before its second.
+type interleaved struct {
+	querier
+
+	between func()
+	queries int
+}
+
+func (db *interleaved) count() {
+	if db.queries++; db.queries == 2 {
+		db.between()
+	}
+}
+
+func (db *interleaved) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	db.count()
+	return db.querier.QueryContext(ctx, query, args...)
+}
+
+func (db *interleaved) QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row {
+	db.count()
+	return db.querier.QueryRowContext(ctx, query, args...)
+}
+
+// The page says "you were not charged" for an open order with a failure and no open payment.
+func TestOrder_PaidWhileItIsReadDoesNotLookDeclined(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	link := f.link(order)
+	f.pay(link, fakestripe.DeclinedCard)
+	f.wantFailure(order, wasDeclined)
+
+	intent := f.pay(link, fakestripe.Card)
+	db := &interleaved{querier: f.shop.db, between: func() { f.webhook(intent) }}
+	got, err := readOrder(t.Context(), db, order)
+	must(t, err)
+
+	f.wantState(order, "paid")
+	if got.State == orderOpen && len(got.Unfinished) == 0 {
+		t.Errorf("got an open order with the failure %q and no open payment, although it is paid", got.Failure)
 	}
 }
 
