@@ -223,3 +223,22 @@ func TestAdmin_ShowsASettledSagaAsSettledEverywhere(t *testing.T) {
 	p.follow("#timeline h2 a")
 	p.wantText("main", "Dismiss failure", "ticket 7")
 }
+
+func TestAdmin_ReportsAnOutageOnceAndRecovers(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	page := s.startEmail(func() error { return nil })
+
+	// The page polls, so its timers are shortened.
+	p := openTab(t, s.consoleURL()+page, onLoad(`const later = setTimeout
+		window.setTimeout = (step, pause, ...rest) => later(step, Math.min(pause, 20), ...rest)
+		window.working = fetch.bind(window)
+		window.failures = 0
+		window.fetch = () => (failures++, Promise.reject(new TypeError('Failed to fetch')))`))
+	p.await(`window.failures >= 3`)
+	p.assert(`document.body.innerText.match(/could not be refreshed/g).length === 1`)
+
+	s.run("recover:email")
+	p.run(`window.fetch = working`)
+	p.await(`document.getElementById('stale').hidden && document.getElementById('next').textContent.includes('succeeded')`)
+}
