@@ -28,14 +28,18 @@ var txRouters = map[string]func(*retryproof.Client[pgx.Tx], func(context.Context
 		return routers.Chi(client, ann, func(w http.ResponseWriter, r *http.Request) {
 			if place(r.Context()) != nil {
 				w.WriteHeader(http.StatusInternalServerError)
+				return
 			}
+			w.WriteHeader(http.StatusOK)
 		})
 	},
 	"gin": func(client *retryproof.Client[pgx.Tx], place func(context.Context) error) http.Handler {
 		return routers.Gin(client, func(c *gin.Context) { c.Set("userID", "ann") }, func(c *gin.Context) {
 			if err := place(c); err != nil { // c itself is the context
 				_ = c.AbortWithError(http.StatusInternalServerError, err)
+				return
 			}
+			c.Status(http.StatusOK)
 		})
 	},
 	"echo": func(client *retryproof.Client[pgx.Tx], place func(context.Context) error) http.Handler {
@@ -45,7 +49,12 @@ var txRouters = map[string]func(*retryproof.Client[pgx.Tx], func(context.Context
 				return next(c)
 			}
 		}
-		return routers.Echo(client, authenticate, func(c *echo.Context) error { return place(c.Request().Context()) })
+		return routers.Echo(client, authenticate, func(c *echo.Context) error {
+			if err := place(c.Request().Context()); err != nil {
+				return err
+			}
+			return c.NoContent(http.StatusOK)
+		})
 	},
 }
 
