@@ -129,7 +129,7 @@ func TestSagas_ListsEachOnceWhetherOrNotItWasPickedUp(t *testing.T) {
 func TestSearch_ClaimsTheEndOnlyIfItHasReadEveryKindOfRecord(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	s.unknown("ann", "k1")
+	s.unknown("ann", "key-1") // with a hyphen, so that no random ID contains it
 	var events []retryproof.Event
 	for i := range 11 { // one more than a search shows
 		events = append(events, retryproof.Event{ID: fmt.Sprint("e", i), Type: "paid", Group: "ann", Body: []byte(`{}`)})
@@ -137,12 +137,12 @@ func TestSearch_ClaimsTheEndOnlyIfItHasReadEveryKindOfRecord(t *testing.T) {
 	s.deadLetters(events...)
 
 	const claim = "reached the end"
-	equal(t, "complete", s.shows("search?contains=k1", claim), true)
+	equal(t, "complete", s.shows("search?contains=key-1", claim), true)
 	equal(t, "too many dead letters", s.shows("search?contains=ann", claim), false)
 	equal(t, "by caller", s.shows("search?caller=ann", claim), false)
 
 	broken := admin.Extension{Name: "orders", Search: func(context.Context, string) ([]admin.Item, error) { return nil, errTimeout }}
-	w := send(must(s.Handler(withPages(broken))), "GET /search?contains=k1", "")
+	w := send(must(s.Handler(withPages(broken))), "GET /search?contains=key-1", "")
 	equal(t, "an extension has failed", strings.Contains(w.Body.String(), claim), false)
 }
 
