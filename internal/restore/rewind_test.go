@@ -88,6 +88,19 @@ func TestCounter_NewProcessOnlyReadsIt(t *testing.T) {
 	equal(t, "writes", p.writes, 0)
 }
 
+func TestCounter_IsInASnapshotOfTheFirstWork(t *testing.T) {
+	t.Parallel()
+	p := emptyDatabase(t)
+	p.CountClaims()
+	p.must(p.Prepare(t.Context())) // the first request comes before the first poll
+	snapshot := p.db.state
+	p.call()
+
+	p.db.state = snapshot
+	p.wantError(p.claim().Confirm(t.Context()), errRewound)
+	p.wantLoss(lossProven)
+}
+
 func TestCounter_FailedStartIsReported(t *testing.T) {
 	t.Parallel()
 	p := emptyDatabase(t)
