@@ -83,3 +83,22 @@ func (s *shop[T]) readOnlyWithMixedWrites(t *testing.T) {
 	wantError(t, err, store.ErrAborted)
 	s.Want(t, "[]", "[]")
 }
+
+// readOnlyInOwnTransaction tests the documented limit. The store cannot see the statements of a transaction
+// that the application began, so it cannot tell them from the read-only one's.
+func (s *shop[T]) readOnlyInOwnTransaction(t *testing.T) {
+	own, err := s.Begin(t.Context(), false)
+	Must(t, err)
+	defer func() { _ = own.Rollback(t.Context()) }()
+
+	ctx := store.ContextWithTx(t.Context(), s.DB, own.Native.(T)) // as for Operation.Prepare
+	WantNotDone(t, s.client.AfterCommit(ctx, func(context.Context) {}), retrytype.CodeInvalid)
+
+	Must(t, Publish(ctx, own, 1))
+	reading, err := s.BeginReadOnly(ctx)
+	Must(t, err)
+	Must(t, Publish(ctx, own, 2), reading.Exec(ctx, Insert(1)), reading.Rollback(ctx))
+	Must(t, Publish(ctx, own, 3), own.Commit(ctx))
+
+	s.Want(t, "[]", "[1 3]")
+}
