@@ -18,7 +18,7 @@ const (
 // classify reports whether any statement in text ends the transaction or may end it. It looks only
 // at leading keywords, so it guards against mistakes and is not a security boundary.
 func classify(text, sqlMode string) (strongest effect) {
-	escapes := !strings.Contains(sqlMode, "NO_BACKSLASH_ESCAPES")
+	escapes := hasEscapes(sqlMode)
 	for text != "" {
 		var words []string
 		if words, text = nextStatement(text, escapes); len(words) > 0 {
@@ -27,6 +27,9 @@ func classify(text, sqlMode string) (strongest effect) {
 	}
 	return strongest
 }
+
+// hasEscapes reports whether a backslash escapes a quote in a string.
+func hasEscapes(sqlMode string) bool { return !strings.Contains(sqlMode, "NO_BACKSLASH_ESCAPES") }
 
 // effectOf reports whether a statement ends the transaction, explicitly or by an implicit commit.
 // words holds its first one to three words, in upper case.

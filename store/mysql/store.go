@@ -153,6 +153,11 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 	s.pool = apptx.NewSQLPool(s, d.Instance, apptx.From(handle), func(tx *sql.Tx) apptx.Rows {
 		return ownTx{&executor{db: d, target: tx, avoidGaps: true, seal: d.seal.Load()}}
 	})
+	s.pool.Syntax = apptx.Syntax{
+		HashComments:     true,
+		BackslashEscapes: hasEscapes(d.settings.variables["sql_mode"]),
+	}
+
 	ctx, s.stopSweeps = context.WithCancel(context.WithoutCancel(ctx))
 	go d.sweepOnRequest(ctx)
 	go d.followShards(ctx)

@@ -81,6 +81,57 @@ func TestPool_TakesNoCommentOrLiteralForAStrayWrite(t *testing.T) {
 	}))
 }
 
+func TestPool_FindsWritesByTheServersSyntax(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		params        string
+		reads, writes []string
+	}{
+		"default": {
+			reads: []string{
+				`SELECT 'it\'s sold; update the list'`,
+				`SELECT "a \"; delete it"`,
+				`SELECT 'it\'s', 'sold; drop it'`,
+				`WITH a AS (SELECT 'it\'s (delete it)') SELECT * FROM a`,
+				"SELECT 1 # in cents; update the ledger",
+			},
+			writes: []string{
+				`SELECT 'it\'s'; DELETE FROM orders`,
+				`SELECT 'C:\\'; DELETE FROM orders`,
+				"SELECT 1 AS `a\\`; DELETE FROM orders",
+				"SELECT 1 # it's one\n; DELETE FROM orders",
+			},
+		},
+		"no backslash escapes": {
+			params: unusual,
+			reads:  []string{`SELECT 'C:\', 'full; delete it'`},
+			writes: []string{`SELECT 'C:\'; DELETE FROM orders`},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fx := newFixture(t, connect(t, newDSN(t)+tc.params))
+			lost := context.Background()
+
+			for _, read := range tc.reads {
+				must(t, fx.Run(t, func(ctx context.Context, _ txtest.Tx) error {
+					must(t, fx.Exec(lost, read))
+
+					// A rollback fails if it would undo a write of the outer transaction.
+					nested, err := fx.Begin(ctx, false)
+					must(t, err, fx.Exec(ctx, read))
+					return nested.Rollback(ctx)
+				}))
+			}
+
+			for _, write := range tc.writes {
+				err := fx.Run(t, func(context.Context, txtest.Tx) error { return fx.Exec(lost, write) })
+				wantNotDone(t, err, retrytype.CodePermanent)
+			}
+		})
+	}
+}
+
 func TestClient_RunsOperationsAndSubscriptions(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, connect(t, newDSN(t)), mysql.Config{})

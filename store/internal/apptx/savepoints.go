@@ -76,9 +76,9 @@ var savepointStatement = regexp.MustCompile(
 		"(?:[\"`]([^\"`]+)|([^\\s;]+))")
 
 // follow applies the savepoint statements in sql, which has run.
-func (m *marks) follow(sql string) {
-	for ; sql != ""; _, sql = nextStatement(sql) {
-		sql = fromFirstWord(sql)
+func (m *marks) follow(syntax Syntax, sql string) {
+	for ; sql != ""; _, sql = syntax.nextStatement(sql) {
+		sql = syntax.fromFirstWord(sql)
 		match := savepointStatement.FindStringSubmatch(sql)
 		if match == nil {
 			continue
