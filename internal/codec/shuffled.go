@@ -19,7 +19,7 @@ type orderTrial struct {
 	sets      int // with more than one member
 }
 
-var passedTrials sync.Map //nolint:forbidigo // a set of orderTrial; never iterated
+var passedTrials sync.Map //nolint:forbidigo // orderTrial to bool; never iterated
 
 func orderTrialOf(v reflect.Value) orderTrial {
 	if v = reflect.Indirect(v); !v.IsValid() {
@@ -29,11 +29,12 @@ func orderTrialOf(v reflect.Value) orderTrial {
 }
 
 // encodings returns how many further encodings of size bytes to compare with the first.
-func (t orderTrial) encodings(size int) int {
-	if t.sets == 0 {
-		return 1
+func (t orderTrial) encodings(size int, reordered bool) int {
+	trusted := t.sets == 0
+	if passed, tried := passedTrials.Load(t); tried {
+		trusted = passed.(bool)
 	}
-	if _, passed := passedTrials.Load(t); passed {
+	if trusted && !reordered {
 		return 1
 	}
 	return min(orderTrials, 1+MaxBytes/(size+1))
@@ -45,6 +46,10 @@ func (t orderTrial) pass() {
 		passedTrials.LoadOrStore(t, true)
 	}
 }
+
+// fail records that an order has varied, also if countSets has not found the cause. No later value then passes
+// without its own trials.
+func (t orderTrial) fail() { passedTrials.Store(t, false) }
 
 // countSets returns how many sets in v have more than one member. It reads no other map in a field, and no
 // private slice, because those may be caches, which goroutines share.

@@ -94,6 +94,101 @@ func TestEncode_AlwaysAcceptsASetInRandomOrder(t *testing.T) {
 	}
 }
 
+// behindPointer and inAnyMap keep their sets where a shared cache could be. A process remembers what it has
+// seen of a type, so the unused parameter gives each case of a test a separate one.
+type (
+	behindPointer[_ any] struct {
+		state *struct{ members set[string] }
+	}
+	inAnyMap[_ any] struct{ members map[string]any }
+)
+
+func (s behindPointer[_]) MarshalJSON() ([]byte, error) { return json.Marshal(s.state.members) }
+
+func (s *behindPointer[_]) UnmarshalJSON(data []byte) error {
+	s.state = &struct{ members set[string] }{}
+	return json.Unmarshal(data, &s.state.members)
+}
+
+func (s inAnyMap[_]) MarshalJSON() ([]byte, error) {
+	return json.Marshal(slices.Collect(maps.Keys(s.members)))
+}
+
+func (s *inAnyMap[_]) UnmarshalJSON(data []byte) error {
+	var members []string
+	err := json.Unmarshal(data, &members)
+	s.members = map[string]any{}
+	for _, member := range members {
+		s.members[member] = nil
+	}
+	return err
+}
+
+func TestEncode_AlwaysAcceptsAHiddenSetInRandomOrder(t *testing.T) {
+	t.Parallel()
+	type accepted struct{}
+	type input struct {
+		Tags   behindPointer[accepted]
+		Scopes inAnyMap[accepted]
+		Card   Sealed[int]
+	}
+
+	for range 200 {
+		codec.ForgetOrder[behindPointer[accepted]]()
+		codec.ForgetOrder[inAnyMap[accepted]]()
+
+		in, err := codec.Decode[input]([]byte(`{"Tags":["a","b"],"Scopes":["read","write"],"Card":{"Data":1}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := codec.Encode(in); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestCanonical_RemembersAHiddenSetInRandomOrder(t *testing.T) {
+	t.Parallel()
+	type remembered struct{}
+	tags := behindPointer[remembered]{&struct{ members set[string] }{setOf("a", "b")}}
+	scopes := inAnyMap[remembered]{map[string]any{"read": nil, "write": nil}}
+	single := inAnyMap[remembered]{map[string]any{"read": nil}} // a steady value must not clear the suspicion
+
+	for range 200 { // one of these shows the random order
+		_, _ = codec.Canonical([]any{tags, scopes})
+	}
+
+	fingerprints := map[string]bool{}
+	for range 50 {
+		form, err := codec.Canonical([]any{single, tags, scopes})
+		if err != nil {
+			t.Fatal(err)
+		}
+		fingerprints[string(form)] = true
+	}
+	if len(fingerprints) != 1 {
+		t.Errorf("a retry would not match: %v", fingerprints)
+	}
+}
+
+// reversed changes the order of its list in every decoding, which is a loss.
+type reversed []string
+
+func (r reversed) MarshalJSON() ([]byte, error) { return json.Marshal([]string(r)) }
+
+func (r *reversed) UnmarshalJSON(data []byte) error {
+	err := json.Unmarshal(data, (*[]string)(r))
+	slices.Reverse(*r)
+	return err
+}
+
+func TestDecode_RejectsASteadyChangeOfOrder(t *testing.T) {
+	t.Parallel()
+	if decodeErr[reversed](`["a","b"]`) == nil {
+		t.Error("a list that has come back in another order was taken for a set")
+	}
+}
+
 func TestEncode_AlwaysRejectsACiphertextInAnAny(t *testing.T) {
 	t.Parallel()
 	for range 200 {
