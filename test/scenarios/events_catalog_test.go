@@ -61,6 +61,7 @@ func readCatalog(a *apptest.App) (c previousCatalog, packs int64) {
 			decoder := json.NewDecoder(strings.NewReader(row[1].Text))
 			decoder.DisallowUnknownFields()
 			a.Must(decoder.Decode(&c))
+		case strings.HasSuffix(key, "~-1"): // the types that have made room
 		case strings.HasPrefix(key, "~"):
 			packs++
 		}
@@ -94,6 +95,34 @@ func TestCatalog_OldestTypeMakesRoom(t *testing.T) {
 		apptest.Idle(5*time.Minute, worker, old)
 		j.want(old, "refunds", early...)
 	})
+}
+
+func TestCatalog_RestartLeavesRoomBesideAThousandTypes(t *testing.T) {
+	t.Parallel()
+	var j journal
+	old := apptest.NewApp(t)
+	j.subscribe(old, "billing", "placed")
+	for _, prefix := range []string{"first", "second"} {
+		publishTypes(old, prefix, catalogSize)
+		old.Clock.Advance(3 * time.Hour)
+	}
+
+	restarted := old.Redeploy()
+	j.subscribe(restarted, "billing", "placed")
+	publishTypes(restarted, "first", catalogSize)
+	publishTypes(restarted, "second", catalogSize)
+	early := series("refunded", "a", 30)
+	restarted.Must(restarted.PublishInTx(nil, early...))
+	restarted.Drain()
+
+	c, _ := readCatalog(restarted)
+	apptest.Equal(t, "types", len(c.Types), catalogSize)
+
+	worker := restarted.Redeploy()
+	j.subscribe(worker, "billing", "placed")
+	j.subscribe(worker, "refunds", "refunded")
+	worker.Drain()
+	j.want(t, "refunds", early...)
 }
 
 func TestCatalog_NewTypesKeepTheirPlace(t *testing.T) {
