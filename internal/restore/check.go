@@ -121,6 +121,28 @@ func (g *Gate) runCheck(ctx context.Context) error {
 	return g.write(ctx, func(s *State) { s.reopen(v.state.closedAt, now) })
 }
 
+// bridgeSilence notes that a process is running, although it may write no heartbeat because its check has
+// not passed. Otherwise a restart during an outage of the provider would count as a possible loss.
+//
+// It only postpones a silence that is still too short for a backup. It leaves the counter alone, and stores
+// a time in the past, because other processes gain trust from a higher counter or a recent heartbeat.
+func (g *Gate) bridgeSilence(ctx context.Context, found State, now time.Time) {
+	seenAt := now.Add(-recentBeat - g.Skew)
+	isDue := func(s *State) bool {
+		return !s.closed() && seenAt.Sub(s.beatAt) >= beatEvery && now.Sub(s.beatAt) <= maxSilence
+	}
+	if !isDue(&found) {
+		return
+	}
+
+	// The next read tries again. A database that rejects writes must not keep the check from running.
+	_ = g.Row.Update(ctx, func(s *State) {
+		if isDue(s) {
+			s.beatAt = seenAt
+		}
+	})
+}
+
 // recordStop runs at shutdown, and writes a last heartbeat that is marked as a clean stop. The next
 // process then does not mistake the lack of heartbeats for a loss of commits. It still runs the
 // application's check, because the database may be a backup that was taken after the stop.
