@@ -170,10 +170,12 @@ func (s *System) chargeUnlessCanceled(
 	case r.Unconfirmed && retrytype.CodeOf(err) == retrytype.CodeKeyReused:
 		r.Unconfirmed = false
 		return s.deps.PSP.Charge(ctx, r)
-	case afterRestore && err == nil:
-		// The unconfirmed request has used up the key. Mark the payment, so that its charge is
-		// canceled.
-		_, err = s.recordCancellation(ctx, id)
+	case afterRestore && (err == nil || errors.Is(err, psp.ErrKeySpent)):
+		// The unconfirmed request has used up the key, even if its stored result is a server error. Mark the
+		// payment, so that its charge is canceled. Otherwise that charge would stay pending forever.
+		if _, err := s.recordCancellation(ctx, id); err != nil {
+			return charge, err
+		}
 	}
 	return charge, err
 }

@@ -150,6 +150,28 @@ func TestGate_PaymentWhoseEndWasLostIsNotCharged(t *testing.T) {
 	})
 }
 
+// The processor returns a 500 for the request that uses up the key, and replays it to every retry.
+func TestGate_PaymentEndsIfItsKeyIsSpentOnAServerError(t *testing.T) {
+	t.Parallel()
+	for _, when := range []pspemulator.When{pspemulator.BeforeEffect, pspemulator.AfterEffect} {
+		t.Run(string(when), func(t *testing.T) {
+			t.Parallel()
+			eachLoss(t, func(t *testing.T, w *world, _ *bool, lose func(func())) {
+				w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
+				want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+				restore := w.backUp()
+				want(t, w.send(sale("b", "7", "pm_1")), http.StatusCreated, "") // its charge proves the loss
+				lose(restore)
+
+				w.fault(pspemulator.Fault{Do: pspemulator.Error500, When: when})
+				w.catchUp()
+				w.wantState(keyK1, retrytype.StateFailed)
+				w.wantCharges(1)
+			})
+		})
+	}
+}
+
 func TestGate_RefundWhoseEndWasLostIsNotMade(t *testing.T) {
 	t.Parallel()
 	eachLoss(t, func(t *testing.T, w *world, _ *bool, lose func(func())) {
