@@ -21,7 +21,8 @@ import (
 //
 // check must pass the provider's recent requests to [Request]. It runs with lost set after a failover
 // or a restore, once the calls in flight have ended. It also runs with lost set after a minute in which
-// no replica was running.
+// no replica was running. Unless the service had stopped cleanly, that counts as a possible loss; see
+// retryproof.Operation.CallAfterRestore.
 //
 // In addition, a process runs check when it starts and after a database outage. In those two cases
 // only that process waits, and only until it sees another replica's heartbeat, a write every two
