@@ -171,6 +171,22 @@ func TestCanonical_RemembersAHiddenSetInRandomOrder(t *testing.T) {
 	}
 }
 
+// renamingTeam has no unmarshal method, and writes its field's name in another case.
+type renamingTeam struct{ Groups []set[string] }
+
+func (r renamingTeam) MarshalJSON() ([]byte, error) {
+	return json.Marshal(map[string]any{"groups": r.Groups})
+}
+
+func TestDecode_AcceptsSetsUnderANameInAnotherCase(t *testing.T) {
+	t.Parallel()
+	for range 50 {
+		if err := decodeErr[renamingTeam](`{"groups":[["a","b","c"]]}`); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // reversed changes the order of its list in every decoding, which is a loss.
 type reversed []string
 
