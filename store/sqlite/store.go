@@ -141,6 +141,7 @@ func newStore(config Config) *Store {
 	s.pool = apptx.NewSQLPool(s, &d.Instance, d.acquireApp, func(tx *sql.Tx) apptx.Rows {
 		return ownTx{sqltable.Tx{DB: &d.DB, Query: tx}}
 	})
+	s.pool.Syntax = apptx.Syntax{BracketedNames: true}
 	s.closers = append(s.closers, s.pool.DB.Close)
 	return s
 }
