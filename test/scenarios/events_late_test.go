@@ -120,6 +120,32 @@ func TestRollback_KeepsTheEventsOfAnAddedType(t *testing.T) {
 	}
 }
 
+func TestRollback_AcknowledgesDuplicatesOfAnAddedType(t *testing.T) {
+	apptest.EachQueue(t, func(first *apptest.App) {
+		var j journal
+		j.subscribe(first, "billing", "placed")
+		first.Drain()
+
+		second := first.Redeploy()
+		j.subscribe(second, "billing", "placed", "refunded")
+		second.Drain()
+		handled := series("refunded", "order-1", 3)
+		second.Must(second.PublishInTx(nil, handled...))
+		apptest.Idle(12*time.Minute, second) // longer than a broker deduplicates
+
+		behind, unhandled := series("placed", "order-1", 1), series("refunded", "order-2", 1)
+		second.Must(second.PublishInTx(nil, slices.Concat(handled, behind, unhandled)...))
+		second.WantStep("relay", 5)
+
+		rolledBack := first.Redeploy()
+		j.subscribe(rolledBack, "billing", "placed")
+		apptest.Idle(time.Minute, rolledBack)
+		j.want(first, "billing", append(handled, behind...)...)
+		apptest.Idle(20*time.Minute, rolledBack)
+		rolledBack.WantDeadLetters("billing", idsAt(first, unhandled)...)
+	})
+}
+
 func TestTypes_RemovedAMonthLaterIsSkippedWithoutDelay(t *testing.T) {
 	apptest.EachQueue(t, func(first *apptest.App) {
 		var j journal
