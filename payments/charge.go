@@ -145,8 +145,8 @@ func (s charging) send(ctx context.Context, key string, t Transfer) (Record, err
 	s.countDecline(t, charge)
 	if errors.Is(err, psp.ErrKeySpent) {
 		// The console shows this error beside the charge's buttons, and no repetition will end it.
-		err = fmt.Errorf("stuck on a stored error; POST /payments/%s/cancel requests a cancellation, "+
-			"which Give up blocks for a day: %w", t.PaymentID, err)
+		err = fmt.Errorf("stuck on a stored error; request a cancellation with POST /payments/%s/cancel "+
+			"(after the console's \"Give up\", that has to wait a day): %w", t.PaymentID, err)
 	}
 	return ChargeRecord(charge), err
 }
