@@ -59,7 +59,7 @@ func (a *Agent) Define() (err error) {
 	return err
 }
 
-// Start begins a run. It is safe to repeat.
+// Start begins a run. A repeat does nothing, or returns retryproof.ErrAlreadyFailed.
 func (a *Agent) Start(ctx context.Context, tx *sql.Tx, run Run, goal string) error {
 	const insert = `INSERT INTO agent_runs (account, id) VALUES ($1, $2) ON CONFLICT DO NOTHING`
 	if _, err := tx.ExecContext(ctx, insert, run.Account, run.ID); err != nil {
@@ -99,8 +99,8 @@ func (a *Agent) Wait(ctx context.Context, run Run) (Step, error) {
 	}
 }
 
-// Stop ends a run, and cancels its running call. It is safe to repeat. Call it outside a transaction: a step's
-// Commit locks the step and then the run, so locking both here could deadlock.
+// Stop ends a run, and cancels its running call. It is safe to repeat, and returns sql.ErrNoRows for an unknown run.
+// Call it outside a transaction: a step's Commit locks the step and then the run, so locking both here could deadlock.
 func (a *Agent) Stop(ctx context.Context, run Run) error {
 	var number int
 	err := a.Client.Transact(ctx, func(ctx context.Context, tx *sql.Tx) error {

@@ -35,7 +35,7 @@ func (a *Approvals) Define() (err error) {
 	return err
 }
 
-// Ask stores a request that waits for its approval. It is safe to repeat.
+// Ask stores a request that waits for its approval. A repeat does nothing, or returns retryproof.ErrAlreadyFailed.
 func (a *Approvals) Ask(ctx context.Context, tx *sql.Tx, scope retryproof.Scope, command string) error {
 	_, err := a.Request.Start(ctx, tx, scope, command, retryproof.At(a.Now().Add(approveWithin)))
 	return err

@@ -39,7 +39,7 @@ func (t *Turns) Define() (err error) {
 	return err
 }
 
-// Start adds a request to its customer's line. It is safe to repeat.
+// Start adds a request to its customer's line. A repeat does nothing, or returns retryproof.ErrAlreadyFailed.
 func (t *Turns) Start(ctx context.Context, tx *sql.Tx, scope retryproof.Scope, prompt string) error {
 	started, err := t.Request.Start(ctx, tx, scope, prompt, retryproof.At(t.Now().AddDate(1, 0, 0)))
 	if err != nil || started.Duplicate {
