@@ -3,13 +3,20 @@ package saga_test
 // These tests restore a backup from before the saga began.
 
 import (
+	"context"
+	"maps"
+	"math"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/saga"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
 )
 
 func TestRestore_RebuildsALostSaga(t *testing.T) {
@@ -33,6 +40,67 @@ func TestRestore_RebuildsALostSaga(t *testing.T) {
 		r.wantAfter(time.Minute, saga.Completed, "charge ship", 1)
 		r.wantConflicts(0)
 	})
+}
+
+// The step ends right after the process has last looked at the heartbeats, and the driver reports nothing.
+func TestRestore_RebuildsASagaThatASnapshotErasesDuringItsCall(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		var r *replica
+		var chargedAt time.Time
+		deployed, replied := make(chan struct{}), make(chan struct{})
+		s.check = func(ctx context.Context, _ bool) (err error) {
+			<-deployed
+			if key := s.keyOf("charge"); key != "" {
+				_, err = r.checkout.Restore(ctx, scope, tea, key, chargedAt)
+			}
+			return err
+		}
+		r = s.deploy(s.call("ship", func(op *operation) {
+			ship := op.Call
+			op.Call = func(ctx context.Context, key string, o order) (string, error) {
+				reply, err := ship(ctx, key, o)
+				<-replied
+				return reply, err
+			}
+		}))
+		close(deployed)
+		backup := s.backup()
+		chargedAt = time.Now()
+		s.must(r.start(tea))
+		s.pass(3 * time.Second)
+
+		s.must(restore.Checked(s.Context(), r.client))
+		s.replaceRows(backup)
+		close(replied)
+		s.pass(10 * time.Minute)
+		r.wantConflicts(0)
+		r.wantAfter(time.Minute, saga.Completed, "charge ship", 1)
+	})
+}
+
+// replaceRows returns the database to a backup under its running replicas.
+func (s *shop) replaceRows(backup *memory.Store) {
+	rows := map[store.Key]store.Row{}
+	for _, table := range append(retryproof.Tables(), reservations.Schema) {
+		for _, db := range []*memory.Store{s.db, backup} {
+			listed, err := db.List(s.Context(), store.List{Table: table, Limit: math.MaxInt})
+			s.must(err)
+			for _, row := range listed {
+				rows[table.Of(row)] = nil
+				if db == backup {
+					rows[table.Of(row)] = row
+				}
+			}
+		}
+	}
+
+	s.must(s.db.Update(s.Context(), store.Op{Reads: slices.Collect(maps.Keys(rows)), Decide: func(tx *store.Tx) error {
+		for key, row := range rows {
+			tx.SetRow(key, row)
+		}
+		return nil
+	}}))
 }
 
 func TestRestore_OpensAConflictIfItCannotRebuild(t *testing.T) {

@@ -19,6 +19,9 @@ type Provider struct {
 	// Gate returns an error while the database may have lost commits and has not been checked.
 	Gate func(context.Context) error
 
+	// FreshGate is like Gate, but reads the database, and so includes a snapshot that was just restored.
+	FreshGate func(context.Context) error
+
 	// Loss returns what the process knows about lost commits. It performs no I/O.
 	Loss func() restore.Loss
 

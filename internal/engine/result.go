@@ -70,7 +70,7 @@ func (e *Engine) storeResult(ctx context.Context, a *attempt, r *result) (stored
 
 	// A failover has lost the record during the call. The application's check goes first, because it
 	// usually rebuilds the record.
-	if err := e.provider.Gate(ctx); err != nil {
+	if err := e.provider.FreshGate(ctx); err != nil {
 		return stored{}, perhapsRecorded(err)
 	}
 
