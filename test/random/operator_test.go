@@ -164,7 +164,7 @@ func (w *world) reviewDueWork() {
 				w.blunder(v)
 				continue
 			}
-			status := w.resolve(v)
+			status := w.resolveWith(v, v.completeReply)
 			if status == admin.Failed && w.view(v.job).isUntouchedSince(v) {
 				w.violate(uselessAction, v.job, "it was due before the restore, but cannot be resolved")
 			}

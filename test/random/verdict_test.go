@@ -168,7 +168,10 @@ func (v view) requestedCopies() (n int) {
 
 // resolve looks a job up at its provider, and records what it finds there. This operator is hasty,
 // and does not check first whether a call is running.
-func (w *world) resolve(v view) admin.ActionStatus {
+func (w *world) resolve(v view) admin.ActionStatus { return w.resolveWith(v, v.typedReply) }
+
+// resolveWith is like resolve, but takes a success's reply from reply.
+func (w *world) resolveWith(v view, reply func() json.RawMessage) admin.ActionStatus {
 	c := command(admin.Resolve, string(v.record.ID))
 	switch effects := v.seen().effects; {
 	case len(effects) == 0:
@@ -177,25 +180,33 @@ func (w *world) resolve(v view) admin.ActionStatus {
 		c.Outcome = retrytype.StateFailed
 		c.Force = v.mayShowOldDecline()
 	default:
-		c.Outcome, c.Reply = retrytype.StateSucceeded, v.typedReply()
+		c.Outcome, c.Reply = retrytype.StateSucceeded, reply()
 	}
 	return w.decide(v.job, c)
 }
 
-// typedReply returns what an operator enters for a success. Without one, it is another job's receipt.
-func (v view) typedReply() json.RawMessage {
-	reply := receipt{Reference: "mistaken", Amount: v.Amount + v.Tip}
+// foundReceipt returns the receipt that an operator finds for a success. Without one, it is another job's.
+func (v view) foundReceipt() receipt {
 	if effects := v.seen().effects; len(effects) > 0 && !v.declined {
-		reply = effects[0].receipt
+		return effects[0].receipt
 	}
+	return receipt{Reference: "mistaken", Amount: v.Amount + v.Tip}
+}
 
+// completeReply returns what a careful operator enters for a success.
+func (v view) completeReply() json.RawMessage {
 	if v.api == viaMiddleware {
-		return must(json.Marshal(map[string]any{"status": http.StatusOK, "body": bookingOf(reply)}))
+		return must(json.Marshal(map[string]any{"status": http.StatusOK, "body": bookingOf(v.foundReceipt())}))
 	}
-	if v.world.fault(resolutions, 20) {
-		return must(json.Marshal(receipt{Reference: reply.Reference})) // without the amount
+	return must(json.Marshal(v.foundReceipt()))
+}
+
+// typedReply is like completeReply, but sometimes lacks the amount.
+func (v view) typedReply() json.RawMessage {
+	if v.api != viaMiddleware && v.world.fault(resolutions, 20) {
+		return must(json.Marshal(receipt{Reference: v.foundReceipt().Reference}))
 	}
-	return must(json.Marshal(reply))
+	return v.completeReply()
 }
 
 // anyCommand returns an action on a record, chosen without a look at it. A success lacks its reply.
