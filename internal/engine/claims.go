@@ -71,6 +71,10 @@ type Claims struct {
 	Service string
 	Name    string
 
+	// Cache declares that the [Record] is the authority. A stored response is then only a fallback for when
+	// the record cannot be read, because the main database can lose commits without any sign.
+	Cache bool
+
 	// MayLackRecord, if set, reports whether the main database may have lost what a request wrote whose lease
 	// ended at until. It performs no I/O.
 	MayLackRecord func(until time.Time) bool
@@ -82,6 +86,9 @@ func (k Claims) read(row *claimRow, now time.Time) *Claim {
 	c := row.live(now)
 	if c != nil && k.MayLackRecord != nil && k.MayLackRecord(c.Until) {
 		c.Response = nil
+	}
+	if c != nil && k.Cache {
+		c.fallback, c.Response = c.Response, nil
 	}
 	return c
 }

@@ -102,7 +102,6 @@ func (s split) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	claim := orNone(s.keys.FindClaim(ctx, b.get()))
 	if claim != nil && claim.State == Complete {
 		if record, err := s.records.ReadRecord(ctx, b.RecordID); record == nil {
-			claim.Response = nil // the application's writes were lost too, so do not replay it
 			return Snapshot{Key: claim}, err
 		}
 	}
@@ -118,12 +117,16 @@ func (s split) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 }
 
 // withRecord returns a snapshot of claim and the operation's [Record]. It skips reading the record if
-// the claim already holds the response.
+// the claim holds a response, as only a strong one can. A cached response stands in if the read fails.
 func (s split) withRecord(ctx context.Context, claim *Claim, l GetParams) (Snapshot, error) {
 	if claim != nil && claim.State == Complete && claim.Response != nil {
 		return Snapshot{Key: claim}, nil
 	}
 	record, err := s.records.ReadRecord(ctx, l.RecordID)
+	if err != nil && claim != nil && claim.fallback != nil {
+		claim.Response = claim.fallback
+		return Snapshot{Key: claim}, nil
+	}
 	return Snapshot{Key: claim, Record: record}, err
 }
 

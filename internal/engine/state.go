@@ -81,6 +81,8 @@ type Claim struct {
 	Until       time.Time // end of the owner's lease
 	ExpiresAt   time.Time // when readers start to treat the claim as absent; zero while in progress
 	Response    *Response
+
+	fallback *Response // takes the place of Response under Claims.Cache
 }
 
 // Format prints the claim as %+v whatever the verb. With a verb that does not suit a field, such as

@@ -120,7 +120,7 @@ func (e *Engine) announce(rec *Record, note *Evidence) {
 }
 
 // cacheResult copies the result of a finished operation from its permanent record rec to its
-// idempotency key's record (the [Claim]), where retries look first. It does nothing if the key's
+// idempotency key's record (the [Claim]), where retries also look. It does nothing if the key's
 // owner still holds a lease, because that owner will copy the result itself.
 func (e *Engine) cacheResult(ctx context.Context, rec *Record) error {
 	ctx, cancel := e.writeContext(ctx)

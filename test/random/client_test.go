@@ -192,14 +192,14 @@ func (w *world) exchangeAt(at int, j *job, what string, request func(context.Con
 		got.troubled = r.hadTrouble(began, time.Now())
 		got.invalid = j.Tip != 0 && r.lacks(addedField)
 
-		// A cache speaks for the former primary until its replica has reached the new one, and again
-		// once an operator has stated that nothing was lost.
+		// If the record cannot be read, a cache speaks for the former primary until its replica has reached
+		// the new one, and again once an operator has stated that nothing was lost.
 		unaware := r.connection.last.Load().database != sentTo.database
 		if w.has(wrongStatement) {
 			v := w.view(j)
 			unaware = unaware || v.count(booked) == 0 && !v.record.State.Final()
 		}
-		if unaware && w.has(keyStore) && !w.has(strongClaims) && got.status == j.seen().lostOutcome {
+		if unaware && got.troubled && w.has(keyStore) && !w.has(strongClaims) && got.status == j.seen().lostOutcome {
 			w.allow(cachedOutcome, j)
 			got = response{status: pending}
 		}

@@ -1,0 +1,75 @@
+package client_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+func newCachedTopUp(t *testing.T, configure ...func(*apptest.TopUpOperation)) *apptest.TopUp {
+	t.Helper()
+	return apptest.NewTopUp(apptest.NewApp(t, withKeyStore(memory.New(), false)), configure...)
+}
+
+func TestKeyStore_ReplaysNoSuccessAfterAnUnnoticedLoss(t *testing.T) {
+	t.Parallel()
+	u := newCachedTopUp(t)
+	rewind := u.Snapshot()
+	u.Must(u.Do())
+	rewind()
+
+	u.WantError(u.Do(), retrytype.Unknown, retrytype.CodeInProgress)
+	u.WantError(voidTopUp(u), retrytype.Unknown, retrytype.CodeInProgress)
+	u.WantBalance("ann", 0)
+
+	u.Clock.Advance(time.Minute)
+	u.Must(u.Do())
+	u.WantSucceeded(2) // the provider deduplicates the second call
+}
+
+func TestKeyStore_KeepsAnUnnoticedLossFromRepeatingACall(t *testing.T) {
+	t.Parallel()
+	u := newCachedTopUp(t, apptest.NeverRepeat)
+	rewind := u.Snapshot()
+	u.Must(u.Do())
+	rewind()
+
+	u.Clock.Advance(time.Minute)
+	u.WantUnknown(u.Do())
+	u.LookupErr = nil
+	u.RecoverAfter(time.Minute, 1)
+	u.WantSucceeded(1)
+}
+
+func TestKeyStore_ReplaysNoOutcomeThatItsRecordHasLost(t *testing.T) {
+	t.Parallel()
+	for _, outcome := range []error{nil, &retryproof.Failure{Code: "declined"}} {
+		u := newCachedTopUp(t)
+		var rewind func()
+		u.Call = func() error {
+			rewind = u.Snapshot()
+			return outcome
+		}
+		apptest.Equal(t, "succeeded", u.Do() == nil, outcome == nil)
+		rewind()
+
+		u.WantError(u.Do(), retrytype.Unknown, retrytype.CodeInProgress)
+		u.WantError(voidTopUp(u), retrytype.Unknown, retrytype.CodeInProgress)
+	}
+}
+
+func TestKeyStore_ReplaysWhileTheDatabaseIsDown(t *testing.T) {
+	t.Parallel()
+	u := newCachedTopUp(t)
+	u.Must(u.Do())
+
+	u.Database.Fail()
+	receipt, err := u.Op.Do(t.Context(), apptest.Scope, 10)
+	u.Must(err)
+	apptest.Equal(t, "result", receipt, "receipt ch_1")
+	apptest.Equal(t, "calls", len(u.Keys), 1)
+}
