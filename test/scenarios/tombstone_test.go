@@ -185,6 +185,32 @@ func TestStart_RecordLostDuringFailedCallGetsItsCopy(t *testing.T) {
 	apptest.Equal(t, "state", storedState(m), retrytype.StateSucceeded)
 }
 
+// The snapshot has the key as an earlier, rejected request has left it.
+func TestRecovery_RecordLostDuringCallTakesItsFreedKeyAgain(t *testing.T) {
+	t.Parallel()
+	for _, cause := range []error{nil, apptest.ErrBoom} {
+		u := apptest.NewTopUp(apptest.NewApp(t))
+		apptest.Equal(t, "outcome", retrytype.OutcomeOf(u.DoWith(retryproof.NoEffect(apptest.ErrDown))), retrytype.NotDone)
+		rewind := u.Snapshot()
+		u.WantUnknown(u.DoWith(apptest.ErrBoom))
+
+		u.Call = func() error {
+			rewind()
+			return cause
+		}
+		u.Clock.Advance(time.Minute)
+		u.WantStep("recover:top-up", 1)
+		if cause == nil {
+			u.WantSucceeded(3)
+			continue
+		}
+
+		apptest.Equal(t, "state", u.Record().State, retrytype.StateUnknown)
+		u.DrainFor(time.Minute)
+		u.WantSucceeded(4)
+	}
+}
+
 // loseRecord deletes the record of the running call, as a failover could.
 func loseRecord(ctx context.Context, a *apptest.App) {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
