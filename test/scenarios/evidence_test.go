@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // searchable is a mailer with a Lookup. At first its calls end in doubt, and its search is empty.
@@ -142,6 +143,19 @@ func TestSearchLag_YieldsToAcknowledgement(t *testing.T) {
 	s.runFor(time.Hour, 1, retrytype.StateUnknown)
 	s.wantRejected(retrytype.StateVoid, false)
 	s.Submit(admin.CallAgain, admin.Failed)
+}
+
+func TestGiveUpAt_LeavesAnAuditEntryWithoutACall(t *testing.T) {
+	t.Parallel()
+	u := apptest.NewTopUp(apptest.NewApp(t))
+	u.Must(u.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		return apptest.ErrOf(u.Op.Start(ctx, tx, apptest.Scope, 10, retryproof.GiveUpAt(u.Clock.Now().Add(time.Minute))))
+	}))
+
+	u.RecoverAfter(time.Hour, 1)
+	apptest.Equal(t, "state", u.Record().State, retrytype.StateFailed)
+	apptest.Equal(t, "calls", len(u.Keys), 0)
+	wantEvidence(u, "resolution")
 }
 
 func TestGiveUpAt_StopsRepeatedCalls(t *testing.T) {
