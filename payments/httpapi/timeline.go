@@ -155,6 +155,8 @@ func evidenceEntries(subject string, w admin.Request) []timelineEntry {
 			entry.Title, entry.Tone = "Conflict opened", admin.Warning
 		case e.Kind == "resolution" && strings.HasPrefix(e.Actor, payments.OperatorPrefix):
 			entry.Title = "Outcome recorded by " + e.Actor
+		case e.Kind == "resolution" && w.Reference == "": // it may have expired without a call
+			entry = timelineEntry{At: e.At, Title: "Outcome recorded by the service"}
 		case e.Kind == "resolution":
 			entry = timelineEntry{At: e.At, Title: "Outcome confirmed with the processor"}
 		}
