@@ -202,6 +202,7 @@ func TestRecovery_RecordLostDuringCallTakesItsFreedKeyAgain(t *testing.T) {
 		u.WantStep("recover:top-up", 1)
 		if cause == nil {
 			u.WantSucceeded(3)
+			wantEvidence(u, "resolution")
 			continue
 		}
 
