@@ -73,3 +73,40 @@ func TestKeyStore_ReplaysWhileTheDatabaseIsDown(t *testing.T) {
 	apptest.Equal(t, "result", receipt, "receipt ch_1")
 	apptest.Equal(t, "calls", len(u.Keys), 1)
 }
+
+// The snapshot has the key as an earlier, rejected request has left it.
+func TestKeyStore_ResultOutranksAFreedKeyThatALossBringsBack(t *testing.T) {
+	t.Parallel()
+	for _, noticed := range []bool{false, true} {
+		m := apptest.WatchedMailer(apptest.NewApp(t, withKeyStore(memory.New(), false)))
+		do := func() error { return apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")) }
+		m.Send = func() error { return retryproof.NoEffect(apptest.ErrDown) }
+		apptest.Equal(t, "the first request", retrytype.OutcomeOf(do()), retrytype.NotDone)
+
+		rewind := m.Snapshot()
+		m.Send = func() error { return nil }
+		m.Must(do())
+		rewind()
+		if noticed {
+			m.SwitchOver()
+		}
+		m.Clock.Advance(time.Minute)
+
+		_, _, err := m.Op.Void(t.Context(), apptest.Scope)
+		apptest.Equal(t, "status check", retrytype.OutcomeOf(err), retrytype.Unknown)
+		m.WantError(do(), retrytype.Unknown, retrytype.CodeUnknown)
+		apptest.Equal(t, "calls", m.Calls, 2)
+	}
+}
+
+func TestKeyStore_PromisesAResultNoLongerThanItsRecord(t *testing.T) {
+	t.Parallel()
+	u := newCachedTopUp(t)
+	u.Must(u.Do())
+	u.Clock.Advance(u.Config().Retention.Operations - time.Hour)
+	u.Must(u.Do()) // this caches the result anew
+
+	var info retryproof.Info
+	u.Must(apptest.ErrOf(u.Op.Do(t.Context(), apptest.Scope, 10, retryproof.WithInfo(&info))))
+	apptest.Equal(t, "time left", info.ExpiresAt.Sub(u.Clock.Now()), time.Hour)
+}

@@ -84,11 +84,12 @@ type Claims struct {
 // the main database may have lost the writes of that request, because those must not be replayed.
 func (k Claims) read(row *claimRow, now time.Time) *Claim {
 	c := row.live(now)
-	if c != nil && k.MayLackRecord != nil && k.MayLackRecord(c.Until) {
-		c.Response = nil
-	}
-	if c != nil && k.Cache {
-		c.fallback, c.Response = c.Response, nil
+	switch {
+	case c == nil || c.Response == nil:
+	case k.MayLackRecord != nil && k.MayLackRecord(c.Until):
+		c.withheld, c.Response = true, nil
+	case k.Cache:
+		c.withheld, c.fallback, c.Response = true, c.Response, nil
 	}
 	return c
 }

@@ -84,7 +84,9 @@ func (p Policy) recordIsMissing(d Decision) bool {
 	if p.StrongClaims {
 		return d.ReleasedBy != d.Key.Owner
 	}
-	return d.ReleasedBy == ""
+
+	// A finished operation is never released, so beside a result, a RELEASED record is an older one.
+	return d.ReleasedBy == "" || d.Key.withheld
 }
 
 // Decision is the result of [Next]: what a request must do, and the stored records that led to it.
@@ -284,8 +286,8 @@ func unknownRecord(d Decision, owner string, now time.Time, p Policy) Decision {
 	return d
 }
 
-// awaitsResult reports whether c is marked COMPLETE but caches no result, because its owner
-// finished without knowing the operation's outcome.
+// awaitsResult reports whether c is marked COMPLETE but offers no result. Its owner finished without
+// knowing the operation's outcome, or the result is withheld.
 func awaitsResult(c *Claim) bool { return c != nil && c.State == Complete && c.Response == nil }
 
 func claimedByOther(c *Claim, owner string, now time.Time, p Policy) bool {

@@ -101,7 +101,8 @@ func (s split) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	// A completed claim tells of a call, even if the database has lost its record.
 	claim := orNone(s.keys.FindClaim(ctx, b.get()))
 	if claim != nil && claim.State == Complete {
-		if record, err := s.records.ReadRecord(ctx, b.RecordID); record == nil {
+		record, err := s.records.ReadRecord(ctx, b.RecordID)
+		if record == nil || claim.withheld && record.State == Released {
 			return Snapshot{Key: claim}, err
 		}
 	}

@@ -82,7 +82,10 @@ type Claim struct {
 	ExpiresAt   time.Time // when readers start to treat the claim as absent; zero while in progress
 	Response    *Response
 
-	fallback *Response // takes the place of Response under Claims.Cache
+	// withheld reports that the claim has a response, which is not in Response because the main database may
+	// lack its writes. fallback, if set, is that response, for when the [Record] cannot be read.
+	withheld bool
+	fallback *Response
 }
 
 // Format prints the claim as %+v whatever the verb. With a verb that does not suit a field, such as
