@@ -55,7 +55,7 @@ func (e *Engine) finishParams(a *attempt, r *result, onlyIf func(*Record) bool) 
 			"the provider's search was empty for a whole search lag", params.Now)
 	default: // it has expired or was canceled before its first call
 		params.From = []retrytype.State{Scheduled}
-		params.Evidence = NewEvidence(EvidenceResolution, "", a.owner, "it has ended before its call was made", params.Now)
+		params.Evidence = NewEvidence(EvidenceResolution, "", a.owner, "it was stopped before any call took effect", params.Now)
 	}
 	return params
 }
