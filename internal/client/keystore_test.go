@@ -7,6 +7,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -104,9 +105,68 @@ func TestKeyStore_PromisesAResultNoLongerThanItsRecord(t *testing.T) {
 	u := newCachedTopUp(t)
 	u.Must(u.Do())
 	u.Clock.Advance(u.Config().Retention.Operations - time.Hour)
-	u.Must(u.Do()) // this caches the result anew
+	u.Must(u.Do()) // this claims the key anew
 
 	var info retryproof.Info
 	u.Must(apptest.ErrOf(u.Op.Do(t.Context(), apptest.Scope, 10, retryproof.WithInfo(&info))))
 	apptest.Equal(t, "time left", info.ExpiresAt.Sub(u.Clock.Now()), time.Hour)
+}
+
+// newLostMail returns a mailer whose database has lost a mail that the key store remembers.
+func newLostMail(t *testing.T) (m *apptest.Mailer, retry, statusCheck func() error) {
+	t.Helper()
+	m = apptest.NewMailer(apptest.NewApp(t, withKeyStore(memory.New(), false)))
+	retry = func() error { return apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")) }
+	statusCheck = func() error {
+		_, _, err := m.Op.Void(t.Context(), apptest.Scope)
+		return err
+	}
+
+	rewind := m.Snapshot()
+	m.Must(retry())
+	rewind()
+	m.Clock.Advance(time.Minute)
+	return m, retry, statusCheck
+}
+
+func TestKeyStore_RemembersALostCallUntilItsRecordIsStoredAgain(t *testing.T) {
+	t.Parallel()
+	m, retry, _ := newLostMail(t)
+	m.Database.On("operation.takeover", func(func() error) error { return store.Unavailable(apptest.ErrBoom) })
+	m.WantError(retry(), retrytype.Unknown, retrytype.CodeUnavailable)
+
+	m.WantError(retry(), retrytype.Unknown, retrytype.CodeUnknown)
+	apptest.Equal(t, "calls", m.Calls, 1)
+}
+
+func TestKeyStore_VoidsNoLostCallWhileItsRecordIsStoredAgain(t *testing.T) {
+	t.Parallel()
+	m, retry, statusCheck := newLostMail(t)
+	m.Database.On("operation.takeover", func(call func() error) error {
+		m.WantError(statusCheck(), retrytype.Unknown, retrytype.CodeInProgress)
+		return call()
+	})
+
+	m.WantError(retry(), retrytype.Unknown, retrytype.CodeUnknown)
+	apptest.Equal(t, "calls", m.Calls, 1)
+}
+
+func TestKeyStore_TakesNoDeletedTombstoneForALoss(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t, withKeyStore(memory.New(), false)), func(op *apptest.MailOperation) {
+		op.TombstoneRetention = 24 * time.Hour
+	})
+
+	// The second and third requests are retries, just before and after the record has become a tombstone.
+	for _, wait := range []time.Duration{0, m.Config().Retention.Operations - time.Hour, 2 * time.Hour} {
+		m.Clock.Advance(wait)
+		m.Drain()
+		_, err := m.Op.Do(t.Context(), apptest.Scope, "ann")
+		apptest.Equal(t, "outcome", retrytype.OutcomeOf(err), retrytype.Done)
+	}
+
+	m.Clock.Advance(48 * time.Hour)
+	m.Drain()
+	m.Must(apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")))
+	apptest.Equal(t, "calls", m.Calls, 2)
 }

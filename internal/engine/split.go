@@ -133,13 +133,14 @@ func (s split) withRecord(ctx context.Context, claim *Claim, l GetParams) (Snaps
 
 // TakeOver transfers the [Record] to the new owner before the [Claim], because the record determines
 // who may run the operation and the claim is only a cache. If a.Insert is set, there is no record
-// yet, so the claim is transferred first.
+// yet, so the claim is usually transferred first.
 func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
 	read := a.get()
 
 	// An earlier request (a.ClaimFrom) has left a claim but no record, as after a crash between its two
-	// writes. Of the retries that find this, the one that wins the claim inserts the record.
-	claimFirst := a.Insert && a.ClaimFrom != ""
+	// writes. Of the retries that find this, the one that wins the claim inserts the record. But
+	// a claim that is the only trace of a call must stay as it is until the record exists.
+	claimFirst := a.Insert && a.ClaimFrom != "" && !a.Called
 	if claimFirst {
 		claim, err := s.keys.TakeOverKey(ctx, a)
 		if err != nil {
