@@ -166,6 +166,17 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure)
 	return id, nil
 }
 
+// isDeadLetter reports whether the message of d is already stored as a dead letter. It reports false
+// after an error, which only costs the message another attempt.
+func (c *Consumer) isDeadLetter(ctx context.Context, d queue.Delivery) bool {
+	ctx, cancel := c.withCallTimeout(ctx)
+	defer cancel()
+
+	letter := c.records.NewDeadLetter(d, "", c.config.Clock.Now())
+	stored, _ := c.records.FindDeadLetter(ctx, letter.Key)
+	return stored != nil && c.records.contentDigest(stored.Message) == c.records.contentDigest(letter.Message)
+}
+
 // Redrive runs the handler on a dead letter and deletes it on success. Repeated and concurrent calls
 // are safe, because the inbox deduplicates them. If the dead letter does not exist, the error has
 // CodeNotFound. force sets Batch.Forced.

@@ -73,6 +73,30 @@ func TestPublish_OutageAfterSuccessDeadLettersNothing(t *testing.T) {
 }
 
 // Forty full backoffs, one after the other, would take more than nine hours.
+func TestSubscribe_DuplicateOfADeadLetterBlocksItsGroupForOneAttempt(t *testing.T) {
+	t.Parallel()
+	s := apptest.NewSubscriber(t, apptest.ErrBoom, retryproof.SubscriptionConfig{MaxAttempts: 5})
+	s.Send("a1", "bad")
+	s.Consume(5)
+	s.Want(0, 0, 1)
+
+	s.Send("a1", "bad")
+	s.Send("a2", "good")
+	s.Consume(1)
+	s.Want(1, 0, 1)
+}
+
+func TestSubscribe_OtherMessageWithADeadLettersIDGetsItsAttempts(t *testing.T) {
+	t.Parallel()
+	s := apptest.NewSubscriber(t, apptest.ErrBoom, retryproof.SubscriptionConfig{MaxAttempts: 5})
+	s.Send("a1", "bad")
+	s.Consume(5)
+
+	s.Must(s.Queue.Send(t.Context(), queue.Message{ID: "a1", Type: "other", Group: "a", Body: []byte("bad")}))
+	s.Consume(4)
+	s.Want(0, 1, 1)
+}
+
 func TestSubscribe_RunOfPoisonInOneGroupBacksOffOnce(t *testing.T) {
 	t.Parallel()
 	s := apptest.NewQueueApp(t, func(*queue.Features) {})
