@@ -86,6 +86,23 @@ func TestSubscribe_DuplicateOfADeadLetterBlocksItsGroupForOneAttempt(t *testing.
 	s.Want(1, 0, 1)
 }
 
+func TestSubscribe_DuplicateOfADeadLetterDoesNotHurryTheNextMessage(t *testing.T) {
+	t.Parallel()
+	s := apptest.NewSubscriber(t, apptest.ErrBoom, retryproof.SubscriptionConfig{MaxAttempts: 8})
+	s.Send("a1", "bad")
+	s.Consume(8)
+
+	s.Send("a1", "bad")
+	s.Send("a2", "bad")
+	for range 30 { // the usual backoff spreads eight attempts over two minutes
+		for n := 1; n > 0; {
+			n, _ = s.Step("consume:billing")
+		}
+		s.Clock.Advance(time.Second)
+	}
+	s.Want(0, 1, 1)
+}
+
 func TestSubscribe_OtherMessageWithADeadLettersIDGetsItsAttempts(t *testing.T) {
 	t.Parallel()
 	s := apptest.NewSubscriber(t, apptest.ErrBoom, retryproof.SubscriptionConfig{MaxAttempts: 5})
