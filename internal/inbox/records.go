@@ -250,6 +250,11 @@ func (r Records) Discard(ctx context.Context, id string) (bool, error) {
 	named := store.Named(r.DB, "inbox.discard")
 	return store.UpdateResult(ctx, named, time.Time{}, func(tx *store.Tx) (bool, error) {
 		row := deadLetters.Get(tx, key...)
+
+		// If a failover has lost a redrive's commit, the letter is the only copy of the message.
+		if err := core.CheckLineage(ctx); err != nil {
+			return false, err
+		}
 		if row != nil {
 			row.delete(tx)
 		}
