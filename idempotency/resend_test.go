@@ -102,3 +102,36 @@ func TestMiddleware_WeighsRejectionByRequestsSeen(t *testing.T) {
 		}
 	}
 }
+
+// The handler's response may only describe the provider's objection to its SDK's resend.
+func TestMiddleware_StoresTheLookupsFailureIfTheHandlersMayFollowAResend(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		reference    string
+		status, want int
+	}{
+		"bad gateway":      {status: 502, want: 410},
+		"rate limit":       {status: 429, want: 410},
+		"decline":          {status: 402, want: 402},
+		"with a reference": {reference: "ch_1", status: 422, want: 422},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			external := idempotency.External{
+				Repeat: retryproof.Within(time.Hour),
+				Lookup: func(context.Context, string, string) (*idempotency.Response, error) {
+					return &idempotency.Response{Status: http.StatusGone}, nil
+				},
+			}
+			w := newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
+				idempotency.DerivedKey(r.Context())
+				idempotency.Report(r.Context(), &retryproof.Failure{Code: "conflict", Reference: tc.reference})
+				rw.WriteHeader(tc.status)
+			})
+
+			wantStored(t, w.send(req{key: "K1"}), tc.want, false)
+			wantStored(t, w.send(req{key: "K1"}), tc.want, true)
+			w.wantRuns(1)
+		})
+	}
+}
