@@ -197,10 +197,9 @@ func (c *Consumer) Redrive(ctx context.Context, id string, force bool) error {
 
 	// A message without an ID is deduplicated by this one, which is the same in every redrive.
 	fallback := fmt.Sprint(id, "@", letter.DeadLetteredAt.UnixMicro())
-	if err := c.apply(ctx, &Batch{Deliveries: []queue.Delivery{d}, FallbackID: fallback, Forced: force}); err != nil {
+	b := &Batch{Deliveries: []queue.Delivery{d}, FallbackID: fallback, Forced: force}
+	if err := c.apply(ctx, b); err != nil {
 		return err
 	}
-
-	_, err = c.records.Discard(ctx, id)
-	return err
+	return c.records.discardHandled(ctx, id, b.Records)
 }

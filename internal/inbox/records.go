@@ -246,13 +246,34 @@ func NextWithDeadLetters(ctx context.Context, db store.DB, service, after string
 
 // Discard deletes a dead letter and reports whether it existed.
 func (r Records) Discard(ctx context.Context, id string) (bool, error) {
+	return r.discardIf(ctx, id, func(*store.Tx) error { return nil })
+}
+
+var errRedriveLost = retrytype.Reject(retrytype.CodeUnavailable, "the database has lost the redrive's commit", nil)
+
+// discardHandled deletes a dead letter that a redrive has handled, unless the database has lost that commit.
+// The letter is then the only copy of the message. records are the inbox rows that the commit has left.
+func (r Records) discardHandled(ctx context.Context, id string, records []store.Key) error {
+	_, err := r.discardIf(ctx, id, func(tx *store.Tx) error {
+		// Without a row in this database to prove the commit, any failover stops the deletion.
+		if len(records) == 0 || core.Shards(r.DB) != nil {
+			return core.CheckLineage(ctx)
+		}
+		if tx.Row(records[0]) == nil {
+			return errRedriveLost
+		}
+		return nil
+	})
+	return err
+}
+
+// discardIf is like [Records.Discard], but fails with the error of check, which runs in its transaction.
+func (r Records) discardIf(ctx context.Context, id string, check func(*store.Tx) error) (bool, error) {
 	key := r.deadLetterKey(id)
 	named := store.Named(r.DB, "inbox.discard")
 	return store.UpdateResult(ctx, named, time.Time{}, func(tx *store.Tx) (bool, error) {
 		row := deadLetters.Get(tx, key...)
-
-		// If a failover has lost a redrive's commit, the letter is the only copy of the message.
-		if err := core.CheckLineage(ctx); err != nil {
+		if err := check(tx); err != nil {
 			return false, err
 		}
 		if row != nil {

@@ -74,30 +74,44 @@ func TestDeadLetter_DoesNotOutliveItsLostEvent(t *testing.T) {
 	apptest.Equal(t, "dead letters", len(letters), 0)
 }
 
-func TestRedrive_KeepsTheDeadLetterIfAFailoverLosesItsHandling(t *testing.T) {
+func TestRedrive_KeepsTheDeadLetterIfItsHandlingIsLost(t *testing.T) {
 	t.Parallel()
-	s := apptest.NewSubscriber(t, apptest.ErrPermanent)
-	s.Database.Timeline.Store(1)
-	s.Send("a1", "bad")
-	s.Consume(1)
-	rewind := s.Snapshot()
+	for name, tc := range map[string]struct{ loses, noticed bool }{
+		"failover":          {loses: true, noticed: true},
+		"snapshot":          {loses: true},
+		"lossless failover": {noticed: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := apptest.NewSubscriber(t, apptest.ErrPermanent)
+			s.Database.Timeline.Store(1)
+			s.Send("a1", "bad")
+			s.Consume(1)
+			rewind := s.Snapshot()
 
-	console := admin.New(s.Client)
-	letters, err := console.DeadLetters(t.Context(), admin.Filter{})
-	s.Must(err)
-	redrive := admin.Command{Kind: admin.Redrive, Targets: []string{letters.Items[0].ID}, Actor: "olga", Reason: "fixed"}
+			console := admin.New(s.Client)
+			letters, err := console.DeadLetters(t.Context(), admin.Filter{})
+			s.Must(err)
+			redrive := admin.Command{Kind: admin.Redrive, Targets: []string{letters.Items[0].ID}, Actor: "olga", Reason: "fixed"}
 
-	s.FailWith(nil)
-	s.Database.On("inbox.discard", func(call func() error) error {
-		rewind()
-		s.SwitchOver()
-		return call()
-	})
-	s.Must(apptest.ErrOf(console.Submit(t.Context(), redrive)))
-	s.Want(0, 0, 1)
-
-	s.Must(apptest.ErrOf(console.Submit(t.Context(), redrive)))
-	s.Want(1, 0, 0)
+			s.FailWith(nil)
+			s.Database.On("inbox.discard", func(call func() error) error {
+				if tc.loses {
+					rewind()
+				}
+				if tc.noticed {
+					s.SwitchOver()
+				}
+				return call()
+			})
+			s.Must(apptest.ErrOf(console.Submit(t.Context(), redrive)))
+			if tc.loses {
+				s.Want(0, 0, 1)
+				s.Must(apptest.ErrOf(console.Submit(t.Context(), redrive)))
+			}
+			s.Want(1, 0, 0)
+		})
+	}
 }
 
 func TestRedrive_StopsIfAFailoverLosesTheDeadLetter(t *testing.T) {
