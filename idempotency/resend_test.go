@@ -113,7 +113,8 @@ func TestMiddleware_StoresTheLookupsFailureIfTheHandlersMayFollowAResend(t *test
 		"bad gateway":      {status: 502, want: 410},
 		"rate limit":       {status: 429, want: 410},
 		"decline":          {status: 402, want: 402},
-		"with a reference": {reference: "ch_1", status: 422, want: 422},
+		"decline as 422":   {status: 422, want: 422},
+		"with a reference": {reference: "ch_1", status: 400, want: 400},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -130,6 +130,9 @@ func (s sends) qualify(f *engine.Finding, err error, failure *Failure) {
 	// A failure such as 409 may be the provider's objection to the resend of a request that has succeeded.
 	f.Resent = s.seenInDoubt()
 	f.MayBeResent = s.mayHideResend() && failure.Reference == ""
+	if doubted, ok := core.Stated[*core.MayBeResent](err); ok {
+		f.Vague = doubted.Vague
+	}
 }
 
 func isDialError(err error) bool {

@@ -21,7 +21,12 @@ func (e *Invalid) Unwrap() error { return e.Err }
 
 // MayBeResent wraps a failure or a [NoEffect] that may be the response to a resend of an SDK, although
 // the operation declares SendsOnce.
-type MayBeResent struct{ Err error }
+type MayBeResent struct {
+	Err error
+
+	// Vague reports that a client would not take the failure for a final one, so a lookup's is better.
+	Vague bool
+}
 
 func (e *MayBeResent) Error() string { return e.Err.Error() }
 func (e *MayBeResent) Unwrap() error { return e.Err }

@@ -403,14 +403,10 @@ func (e *Engine) confirmFailure(ctx context.Context, rec *Record, failure result
 	if rec.Calls == 1 && !failure.Resent {
 		found.reason = ReasonRejected
 	}
-
-	// A handler's failure is a response that clients act on. One that answers an SDK's resend, such as a 429,
-	// could keep them retrying for ever.
-	mayBeObjection := rec.Calls > 1 || e.config.Inline
 	switch {
 	case found.err == nil && found.State != Failed, !found.WaitUntil.IsZero():
 		return found
-	case found.err == nil && mayBeObjection && failure.Reference == "":
+	case found.err == nil && (rec.Calls > 1 || failure.Vague) && failure.Reference == "":
 		return found // the first call's decline, rather than an objection to the repetition
 	case found.err == nil:
 		return failure

@@ -24,6 +24,7 @@ type Finding struct {
 
 	// MayBeResent reports that a failure may be the response to a resend of the SDK.
 	MayBeResent bool
+	Vague       bool // as in [core.MayBeResent]
 
 	// Resent reports that the call was seen to make several sends, of which the failure covers only the last.
 	Resent bool
