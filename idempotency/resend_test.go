@@ -114,6 +114,8 @@ func TestMiddleware_StoresTheLookupsFailureIfTheHandlersMayFollowAResend(t *test
 		"rate limit":       {status: 429, want: 410},
 		"decline":          {status: 402, want: 402},
 		"decline as 422":   {status: 422, want: 422},
+		"RPC or GraphQL":   {status: 200, want: 200},
+		"form's redirect":  {status: 303, want: 303},
 		"with a reference": {reference: "ch_1", status: 400, want: 400},
 	} {
 		t.Run(name, func(t *testing.T) {
