@@ -64,9 +64,10 @@ func rowsPerJoin(t *store.Schema, n int) int {
 	return max(n, 1)
 }
 
-// disableSeqScans saves the application's setting before it changes it, and restoreSeqScans brings it back.
+// disableSeqScans is a SELECT list that saves the application's setting before it changes it.
+// restoreSeqScans brings that back.
 const (
-	disableSeqScans = `SELECT set_config('retryproof.enable_seqscan', current_setting('enable_seqscan'), true),
+	disableSeqScans = `set_config('retryproof.enable_seqscan', current_setting('enable_seqscan'), true),
 	set_config('enable_seqscan', 'off', true)`
 	restoreSeqScans = `SELECT set_config('enable_seqscan', current_setting('retryproof.enable_seqscan'), true)`
 )
@@ -74,7 +75,7 @@ const (
 // withIndexScans calls queue, and disables sequential scans for the statements that it adds to b. If one of
 // them fails, the rollback restores the setting.
 func withIndexScans(b *pgx.Batch, queue func()) {
-	b.Queue(disableSeqScans)
+	b.Queue("SELECT " + disableSeqScans)
 	queue()
 	b.Queue(restoreSeqScans)
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/store"
@@ -204,6 +206,22 @@ func testPlans(t *testing.T, route planRoute) {
 		n := count(rowsRead, schema, table.Name)
 		if n < batch || n >= grown {
 			t.Errorf("%s: the server has read %d rows, want fewer than one scan's %d", table.Name, n, grown)
+		}
+	}
+}
+
+func TestPlans_LeaveTheApplicationsSettingAlone(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, testservice.Postgres(t), postgres.Config{Schema: newSchema(t), Migrate: true})
+	keys := numberedKeys(plannedTables()[0], 1, 2)
+
+	for _, isolation := range []store.Isolation{store.ReadCommitted, store.RepeatableRead} {
+		var setting string
+		must(t, s.Transact(t.Context(), store.TxOptions{Reads: keys, Isolation: isolation}, func(ctx context.Context, tx pgx.Tx) error {
+			return tx.QueryRow(ctx, "SHOW enable_seqscan").Scan(&setting)
+		}))
+		if setting != "on" {
+			t.Errorf("isolation %d: enable_seqscan is %q, want on", isolation, setting)
 		}
 	}
 }
