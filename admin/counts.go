@@ -31,6 +31,7 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		if rec.Stage(now) == engine.StageUnknown && !a.requestOfOperation(rec).Next.NeedsOperator {
 			queues[id].Recovering++
 		}
+		addLoad(queues[id], rec, now)
 		s.addStopped(rec, now)
 		if unreadable(rec) && !slices.Contains(s.Unreadable, id) {
 			s.Unreadable = append(s.Unreadable, id)

@@ -69,29 +69,32 @@ func nextForEnded(r *Request, rec *engine.Record) Next {
 	return ended("It was ended without a result, and will not be attempted again.")
 }
 
-// nextForUnfinished returns Request.Next for an unfinished record. The first case that applies decides.
-func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, now time.Time) Next {
+// nextForUnfinished returns Request.Next for an unfinished record whose queue is held back by causes. The
+// first case that applies decides.
+func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, causes []waitCause) Next {
+	now := a.now()
+	w := a.waitOfOperation(r, rec, causes, now)
 	plan := a.service.Plan(rec, nextAttemptAt(r, now))
 	unknown := r.Stage == string(engine.StageUnknown)
 	mayStillCall := rec.Leased(now, 0) || !rec.Idle() && !plan.Goal.Idle()
 
 	switch {
 	case r.Unreadable:
-		return act("Deploy a release that can read it.", "The last release to attempt this work could not read it.")
+		return act("Deploy a release that can read it.", "The last release to attempt this work could not read it.", w.Text)
 	case rec.Halted:
 		return act("Check what Commit has saved.", rec.Explain(), "Nothing happens until you attempt or resolve it.")
 	case r.ReplySaved:
-		return act(fixCause, rec.Explain(), "The service keeps trying to record it, so do not repeat the call.")
+		return act(fixCause, rec.Explain(), "The service keeps trying to record it, so do not repeat the call.", w.Text)
 	case rec.Waiting(now):
-		return calm("The provider has accepted the call and has not decided yet, and the service waits for it.")
+		return w.next("The provider has accepted the call and has not decided yet, and the service waits for it.", w.Text)
 	case rec.AwaitsClient():
 		return calm(rec.Explain())
 	case !mayStillCall && rec.Idle():
 		return act(checkProvider, r.Reason, "Nothing happens until you "+choices(r)+".")
 	case !mayStillCall && rec.GivenUp(): // until its next attempt, a tool cannot tell whether it has a Lookup
-		return act(checkProvider, r.Reason, "It stays unknown until a lookup or a webhook finds its outcome, or you "+choices(r)+".")
+		return act(checkProvider, r.Reason, "It stays unknown until a lookup or a webhook finds its outcome, or you "+choices(r)+".", w.Text)
 	case !mayStillCall:
-		return act(checkProvider, r.Reason, "The service only looks the outcome up, until it is found or you "+choices(r)+".")
+		return act(checkProvider, r.Reason, "The service only looks the outcome up, until it is found or you "+choices(r)+".", w.Text)
 	}
 
 	// From here on, the service goes on by itself.
@@ -104,6 +107,9 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, now time.Time)
 			warning = notByHand
 		}
 	}
+	if w.stopped {
+		return w.next(doubt, w.Text, warning)
+	}
 	coming := describeStep(r, now)
 
 	failingSince := rec.RetryingSince(now)
@@ -111,17 +117,17 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, now time.Time)
 		failingSince = rec.FirstCallAt
 	}
 	if !failingSince.IsZero() && now.Sub(failingSince) >= longRetryingAfter {
-		return act(fixCause, "It has been failing for "+span(now.Sub(failingSince))+".", coming, warning)
+		return act(fixCause, "It has been failing for "+span(now.Sub(failingSince))+".", coming, w.Text, warning)
 	}
 
 	var search, escalation string
 	if doubt != "" && !rec.EmptySince.IsZero() {
 		search = "The provider's search has not found the call, but that does not rule it out yet."
 	}
-	if doubt != "" && !failingSince.IsZero() {
+	if doubt != "" && !failingSince.IsZero() && !w.NeedsOperator {
 		escalation = "If nothing changes, it needs an operator in " + span(longRetryingAfter-now.Sub(failingSince)) + "."
 	}
-	return calm(doubt, search, coming, escalation, warning)
+	return w.next(doubt, search, coming, w.Text, escalation, warning)
 }
 
 // nextAttemptAt returns the earliest time of the next attempt at r.
@@ -162,14 +168,19 @@ func describeStep(r *Request, now time.Time) string {
 }
 
 // nextForEntry returns Request.Next for work that is not an operation, such as a message.
-func nextForEntry(r *Request, e scheduler.Entry, now time.Time) Next {
+func nextForEntry(r *Request, e scheduler.Entry, causes []waitCause, now time.Time) Next {
+	w := waitOf(r, causes, dueCalls, now)
+	if w.stopped {
+		return w.next(w.Text)
+	}
+
 	coming := describeStep(r, now)
 	if len(e.History) > 1 {
 		if failing := now.Sub(e.History[0].EarliestAt()); failing >= longRetryingAfter {
-			return act(fixCause, "It has been failing for "+span(failing)+".", coming)
+			return act(fixCause, "It has been failing for "+span(failing)+".", coming, w.Text)
 		}
 	}
-	return calm(coming)
+	return w.next(coming, w.Text)
 }
 
 // nextForSaga returns Request.Next for a saga, from the steps that it has reached.
@@ -190,52 +201,19 @@ func nextForSaga(saga *Saga) Next {
 			return ended(settledReason + " Nothing is owed.")
 		}
 		return ended("An undo has failed.")
-	case step.Undoing:
-		return calm("A step failed or the saga was canceled, so the earlier steps are being undone.")
 	}
 
+	var undoing string
+	if saga.Status == step.Undoing {
+		undoing = "A step failed or the saga was canceled, so the earlier steps are being undone."
+	}
 	for _, each := range saga.Steps {
 		if each.State != "" && !each.State.Final() {
-			return calm(fmt.Sprintf("The saga is at the step %q.", each.Name), each.Next.Text)
+			at := fmt.Sprintf("The saga is at the step %q.", each.Name)
+			return Next{Verdict: each.Next.Verdict, Text: join([]string{undoing, at, each.Next.Text})}
 		}
 	}
-	return calm("The saga goes on with its next step by itself.")
-}
-
-// blocked replaces the promise of another attempt if the queue of r makes none. It gives every cause,
-// because an operator who removes one expects the work to start.
-func (r *Request) blocked(notRunning bool, now time.Time) {
-	stopped := r.Operation != "" && r.NextAttemptAt.IsZero()
-	if stopped || r.Stage == string(scheduler.Running) || !r.Paused && !notRunning {
-		return
-	}
-
-	verdict := "Start a worker."
-	var causes []string
-	if r.Paused {
-		verdict = "Resume its queue."
-		causes = append(causes, "The queue is paused, so no attempt starts until an operator resumes it.")
-	}
-	if notRunning {
-		causes = append(causes, "No process has run its queue for five minutes. Call Client.Run in a program that defines it.")
-	}
-	if wait := r.NextAttemptAt.Sub(now); wait > 0 && r.Stage == string(scheduler.Scheduled) {
-		causes = append(causes, "It is also scheduled for later, and is due in "+span(wait)+".")
-	} else if wait > 0 {
-		causes = append(causes, "Its next attempt is also not due for another "+span(wait)+".")
-	}
-	if !r.deadline.IsZero() && !now.Before(r.deadline) {
-		causes = append(causes, "Its deadline has passed, so no call starts even then.")
-	}
-
-	switch {
-	case r.Unreadable, r.ReplySaved, r.Next.Verdict == checkProvider: // running the queue would not be enough
-		r.Next.Text += " " + join(causes)
-	case strings.HasSuffix(r.Next.Text, notByHand):
-		r.Next = act(verdict, join(causes), notByHand)
-	default:
-		r.Next = act(verdict, causes...)
-	}
+	return calm(cmp.Or(undoing, "The saga goes on with its next step by itself."))
 }
 
 // Stopped reports whether the service makes no further call for the work on the page. Otherwise the
@@ -260,7 +238,7 @@ func (v *view) StepToOpen() retrytype.ID {
 // Tone returns the color of the sentence on what happens next.
 func (*view) Tone(r Request) Tone {
 	switch {
-	case r.Next.NeedsOperator:
+	case r.Next.NeedsOperator, r.Next.Verdict == delayed:
 		return Warning
 	case r.State == retrytype.StateSucceeded, r.SagaStatus == step.Completed:
 		return Good

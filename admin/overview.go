@@ -17,6 +17,7 @@ import (
 type overview struct {
 	summary
 	Attention []section `json:"attention"`
+	Waits     []section `json:"waits"` // the causes of waits that need no operator
 	Minutes   []minute  `json:"minutes"`
 	Recent    []event   `json:"recent"`
 	Since     time.Time `json:"since"` // when this process began to collect Minutes and Recent
@@ -33,7 +34,15 @@ func (v *view) loadOverview(ctx context.Context) (overview, error) {
 	v.admin.activity.recordLag(s.Status.OldestEventAt)
 	o.Minutes, o.Recent = v.admin.activity.snapshot()
 
-	if items := slices.Concat(stoppedWork(&s), v.stalledQueues(&s)); len(items) > 0 {
+	urgent, normal, err := v.waitingQueues(ctx, &s)
+	if err != nil {
+		return overview{}, err
+	}
+	if len(normal) > 0 {
+		o.Waits = append(o.Waits, section{view: v, Title: "Queues", Items: normal})
+	}
+
+	if items := slices.Concat(stoppedWork(&s), urgent, v.stalledWork(&s)); len(items) > 0 {
 		// What the service may still settle by itself comes last.
 		calm := func(item Item) bool { return item.Tone == Info }
 		later := slices.DeleteFunc(slices.Clone(items), func(item Item) bool { return !calm(item) })
@@ -83,8 +92,38 @@ func stoppedWork(s *summary) (items []Item) {
 	return items
 }
 
-// stalledQueues returns a row for each reason that keeps work from making progress.
-func (v *view) stalledQueues(s *summary) (items []Item) {
+// waitingQueues returns a row for each cause that holds a queue back, divided by whether it needs an operator.
+func (v *view) waitingQueues(ctx context.Context, s *summary) (urgent, normal []Item, _ error) {
+	ctx, cancel := v.admin.bound(ctx)
+	defer cancel()
+
+	for _, q := range s.Queues {
+		causes, err := v.admin.waitCauses(ctx, q, s.Status.NotRunning)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		title, _ := nameOf(q)
+		for _, cause := range causes {
+			item := Item{Title: title, URL: link("work", "name", groupID(q)), Status: cause.status, Tone: Info, Detail: cause.text}
+			if cause.status == pausedStatus {
+				item.URL = "queues"
+			}
+
+			rows := &normal
+			if cause.needsOperator {
+				item.Tone, rows = Warning, &urgent
+			}
+			if !slices.Contains(*rows, item) { // from another queue of the same group
+				*rows = append(*rows, item)
+			}
+		}
+	}
+	return urgent, normal, nil
+}
+
+// stalledWork returns a row for each problem that affects only some of a queue's work, a topic or a task.
+func (v *view) stalledWork(s *summary) (items []Item) {
 	add := func(status, title, url, detail string) {
 		item := Item{Title: title, URL: url, Status: status, Tone: Warning, Detail: detail}
 		if !slices.Contains(items, item) { // from another queue of the same group
@@ -94,16 +133,9 @@ func (v *view) stalledQueues(s *summary) (items []Item) {
 
 	for _, q := range s.Queues {
 		title, _ := nameOf(q)
-		work := link("work", "name", groupID(q))
-		if slices.Contains(s.Status.NotRunning, q.ID) {
-			add("Not running", title+": no process runs it", work, "Call Client.Run in a program that defines it.")
-		}
 		if slices.Contains(s.Status.Unreadable, q.ID) {
 			add("Unreadable", title+": a running release cannot read some of its work",
 				link("search", "contains", engine.ErrUnreadable.Error()), "Unless a deploy is under way, deploy a release that can.")
-		}
-		if slices.Contains(s.Status.FailingQueues, q.ID) {
-			add("Failing", title+": every attempt is failing", work, "Open one to see its error.")
 		}
 	}
 
@@ -111,9 +143,6 @@ func (v *view) stalledQueues(s *summary) (items []Item) {
 		if g.LongRetrying > 0 {
 			add("Failing", fmt.Sprintf("%s: %d failing for 15 minutes or more", g.Title, g.LongRetrying),
 				link("work", "state", "retrying", "name", g.ID), "The retries go on. Open one to see its error.")
-		}
-		if g.Paused {
-			add("Paused", g.Title+": its queue is paused", "queues", "No attempt starts until an operator resumes it.")
 		}
 	}
 	for _, topic := range v.Topics() {

@@ -38,6 +38,13 @@ func evidenceOf(attempts []scheduler.Attempt) (entries []Evidence) {
 	return entries
 }
 
+// isLookup reports whether the stored error of an attempt shows that it only searched the provider.
+func isLookup(stored string) bool { return strings.HasPrefix(stored, "lookup: ") }
+
+func isEmptyLookup(stored string) bool {
+	return isLookup(stored) && strings.Contains(stored, engine.ErrNotAtProvider.Error())
+}
+
 // noticeable is the shortest wait that the console explains.
 const noticeable = 10 * time.Second
 

@@ -19,8 +19,8 @@ import (
 const operationKind = "operation"
 
 // requestOfWork converts an entry of the queue q, such as a message, to a Request. Its ID is the
-// queue's ID, a slash and the entry's ID.
-func (a *Admin) requestOfWork(q *control.Queue, e scheduler.Entry) Request {
+// queue's ID, a slash and the entry's ID. causes are those that hold q back.
+func (a *Admin) requestOfWork(q *control.Queue, e scheduler.Entry, causes []waitCause) Request {
 	r := Request{
 		ID:            retrytype.ID(q.ID + "/" + e.ID),
 		Queue:         q.ID,
@@ -34,7 +34,7 @@ func (a *Admin) requestOfWork(q *control.Queue, e scheduler.Entry) Request {
 	} else {
 		r.Caller, r.owner = e.Tenant, owner{name: e.Tenant}
 	}
-	a.adviseWork(&r, e)
+	a.adviseWork(&r, e, causes)
 	for _, attempt := range e.History {
 		r.LastError = cmp.Or(attempt.Error, r.LastError)
 	}
@@ -51,11 +51,14 @@ func (a *Admin) findWork(ctx context.Context, target string) (Request, error) {
 	if err != nil {
 		return Request{}, err
 	}
+	causes, err := a.readWaitCauses(ctx, q)
+	if err != nil {
+		return Request{}, err
+	}
 
-	r := a.requestOfWork(q, e)
+	r := a.requestOfWork(q, e, causes)
 	r.Input = codec.Display(e.Input)
 	r.Evidence = evidenceOf(e.History)
-	r.blocked(false, a.now())
 	return r, nil
 }
 
@@ -78,7 +81,7 @@ func (a *Admin) eachWork(
 		seen, more := 0, true
 		err := q.Each(ctx, func(e scheduler.Entry) bool {
 			seen++
-			more = f(a.requestOfWork(q, e), e.Input)
+			more = f(a.requestOfWork(q, e, pauseOf(q.Paused)), e.Input)
 			return more
 		})
 		if err != nil || !more {
@@ -211,7 +214,9 @@ func (a *Admin) addOperations(ctx context.Context, p *pager[Request], stage sche
 		r := a.requestOfOperation(rec)
 		r.Queue = control.QueueID(operationKind, rec.Name)
 		r.Paused = paused[r.Queue]
-		r.blocked(false, a.now())
+		if r.Paused && !rec.State.Final() {
+			r.Next = a.nextForUnfinished(&r, rec, pauseOf(r.Paused))
+		}
 		return r, r.Stage == string(stage) && !onlyStartsSaga(rec, stage)
 	}
 

@@ -47,12 +47,20 @@ type Queue struct {
 	// Topic is the named topic that a subscription reads.
 	Topic string `json:"topic,omitempty"`
 
+	Load   Load             `json:"-"`
 	Job    bool             `json:"-"`
 	Kind   string           `json:"-"`
 	Name   string           `json:"-"`
 	Source scheduler.Source `json:"-"` // nil if this process cannot read the queue
 
 	consumedAt time.Time // when the queue was listed; zero if it is paused, or no process runs it
+}
+
+// Load counts the unfinished operations that show why a queue is slow.
+type Load struct {
+	Due       int // they only wait for their turn
+	Throttled int // the provider has just rejected their call because of its rate limit
+	Failed    int // they have recently had another error
 }
 
 // QueueID returns the value for Queue.ID.
