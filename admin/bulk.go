@@ -22,6 +22,7 @@ type button struct {
 	Early      bool   // the question confirms that the targets run before their time
 	Targets    []string
 	Duplicates int      // how many of the targets have Request.MayDuplicate
+	Undos      int      // how many of the targets have Request.Undo
 	Operations []string // of the targets
 	Coverage   control.Coverage
 
@@ -30,6 +31,14 @@ type button struct {
 
 // Confirmation returns the text of the button's dialog, or "" if it needs none.
 func (b button) Confirmation() string { return join(append([]string{b.Question}, b.warnings...)) }
+
+// Covers describes all targets of the button, for its dialog.
+func (b button) Covers() string {
+	if b.Kind == Cancel && b.Undos > 0 {
+		return b.Coverage.String() + ". " + control.DroppedUndos(b.Undos)
+	}
+	return b.Coverage.String()
+}
 
 func (b *button) warn(warning string) {
 	if !slices.Contains(b.warnings, warning) {
@@ -219,12 +228,8 @@ func (b *button) add(t Request) {
 	if b.Kind == CallAgain && (!t.deadline.IsZero() || t.Job) {
 		b.warn("This lifts any deadline, so it also runs work that has expired.")
 	}
-	if b.Kind == Cancel && t.Job { // an attempt can begin while the page is open
-		b.warn("An attempt that is already running may still take effect.")
-	}
-	wholeSaga := t.Saga != nil && t.Saga.Status == step.Running // canceling t cancels its saga
-	if b.Kind == Cancel && t.SagaID != "" && !wholeSaga {
-		b.warn("A step's saga is undone.")
+	if b.Kind == Cancel {
+		b.describeCancel(t)
 	}
 	if b.Kind == Retry && t.Early && t.SagaID != "" {
 		b.warn("A sleeping saga goes on with its next steps.")
@@ -234,16 +239,29 @@ func (b *button) add(t Request) {
 		b.Label = "Run early"
 		b.Question = "Run this work now, before the time for which it is scheduled?"
 	}
-	if b.Kind == Cancel && wholeSaga {
-		b.Label = "Cancel saga"
-		b.Question = "Cancel this saga? It is undone, unless a call without an undo has already taken effect."
-	}
 	if b.Kind == GiveUp { // the targets of a list all have the same sentence, because none needs an operator
 		b.Question = "Give up? " + t.AfterGiveUp
 	}
 	if b.Kind == DismissFailure && t.Owed {
 		b.Label = "Dismiss as settled by hand"
 		b.Question = "Have you undone the step by hand? This undo can then no longer be called."
+	}
+}
+
+// describeCancel adds what a cancel does to the target t.
+func (b *button) describeCancel(t Request) {
+	switch {
+	case t.Job: // an attempt can begin while the page is open
+		b.warn("An attempt that is already running may still take effect.")
+	case t.Undo:
+		b.Undos++
+		b.warn("A canceled undo is not carried out, so the effect of its step stays: a charge is not refunded, for example. " +
+			"Its saga ends as “Undo failed”, and the undo stays owed.")
+	case t.Saga != nil && t.Saga.Status == step.Running: // canceling t cancels its saga
+		b.Label = "Cancel saga"
+		b.Question = "Cancel this saga? It is undone, unless a call without an undo has already taken effect."
+	case t.SagaID != "":
+		b.warn("Canceling a step undoes the earlier steps of its saga.")
 	}
 }
 
@@ -272,7 +290,10 @@ func (v *view) ResolvesInBulk() bool {
 type choice struct {
 	ID      string
 	Checked bool
-	Caller  string // for the confirmation
+
+	// These are for the confirmation.
+	Caller string
+	Undo   bool
 }
 
 // Choice returns the checkbox for an item or its ID. It stays checked after a rejected form.
@@ -280,7 +301,7 @@ func (v *view) Choice(target any) choice {
 	var c choice
 	switch item := target.(type) {
 	case Request:
-		c = choice{ID: string(item.ID), Caller: control.CallerLabel(item.Caller, item.CallerHash)}
+		c = choice{ID: string(item.ID), Caller: control.CallerLabel(item.Caller, item.CallerHash), Undo: item.Undo}
 	case DeadLetter:
 		c = choice{ID: item.ID, Caller: control.CallerLabel(item.Caller, item.CallerHash)}
 	default:

@@ -97,3 +97,24 @@ func TestSagas_ListsAnyStatusNewestFirst(t *testing.T) {
 		equal(t, "sorted", slices.IsSortedFunc(listed, newestFirst), true)
 	}
 }
+
+func TestCancel_OfAnUndoSaysThatTheEffectStays(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	checkout := s.defineRefunding(nil)
+	root := s.startUndoing("a", checkout)
+	s.startUndoing("b", checkout)
+	s.start("no undo", 0)
+	steps := s.request(root).Saga.Steps
+	refund := string(steps[len(steps)-1].ID)
+
+	const stays = "the effect of its step stays"
+	equal(t, "on the undo's page", s.shows("request?id="+refund, stays), true)
+	equal(t, "promises an undo", s.shows("request?id="+refund, "undoes the earlier steps"), false)
+	wantPage(t, send(s.console(), "GET /work?state=waiting", ""), 200, stays, "3 items", "It drops 2 undos")
+	equal(t, "without undos", s.shows("work?state=waiting&name=pay", stays), false)
+
+	s.submit(s.Admin, command(admin.Cancel, refund), admin.Done)
+	equal(t, "saga", s.request(root).SagaStatus, string(saga.UndoFailed))
+	equal(t, "owed", s.request(refund).Owed, true)
+}

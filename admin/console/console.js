@@ -15,7 +15,7 @@ document.getElementById('all')?.addEventListener('change', ({ target }) => {
 const plural = (n, noun) => `${n} ${noun}${n === 1 ? '' : 's'}`;
 
 // Counts the selected items by caller, as the server does for a button that needs no selection.
-function selectedIn(form) {
+function selectedIn(form, kind) {
   const boxes = [...form.querySelectorAll('[data-caller]:checked')];
   if (!boxes.length) return '';
 
@@ -26,11 +26,14 @@ function selectedIn(form) {
   const parts = callers.slice(0, 5).map(([caller, n]) => `${n} of ${caller}`);
   const rest = callers.slice(5);
   if (rest.length) parts.push(`${rest.reduce((sum, [, n]) => sum + n, 0)} of ${plural(rest.length, 'other caller')}`);
-  return `${plural(boxes.length, 'item')}: ${parts.join(', ')}`;
+  const covers = `${plural(boxes.length, 'item')}: ${parts.join(', ')}`;
+
+  const undos = boxes.filter(({ dataset }) => 'undo' in dataset).length;
+  return kind === 'cancel' && undos ? `${covers}. It drops ${plural(undos, 'undo')}` : covers;
 }
 
 document.addEventListener('submit', (event) => {
-  const { confirm: question, covers = selectedIn(event.target) } = event.submitter?.dataset ?? {};
+  const { confirm: question, covers = selectedIn(event.target, event.submitter?.value) } = event.submitter?.dataset ?? {};
   if (question && !confirm(covers ? `${question}\n\nThis covers ${covers}.` : question)) event.preventDefault();
 });
 

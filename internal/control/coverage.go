@@ -58,3 +58,11 @@ func plural(n int, noun string) string {
 	}
 	return fmt.Sprint(n, " ", noun)
 }
+
+// DroppedUndos tells an operator that a cancel covers n undos of sagas. Like a [Coverage], it has no final period.
+func DroppedUndos(n int) string {
+	if n == 1 {
+		return "It drops 1 undo"
+	}
+	return fmt.Sprintf("It drops %d undos", n)
+}

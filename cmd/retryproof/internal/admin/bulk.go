@@ -85,12 +85,18 @@ func (x *bulkCommand) run(ctx context.Context, c *Command, out cli.Output, comma
 		}
 	}
 
-	coverage := control.Coverage{}
+	coverage, undos := control.Coverage{}, 0
 	for _, each := range items {
 		command.Targets = append(command.Targets, each.ID)
 		coverage[control.CallerLabel(each.Caller, each.CallerHash)]++
+		if each.Undo {
+			undos++
+		}
 	}
 	fmt.Fprintf(out.Stderr, "%s covers %s\n", command.Kind, coverage)
+	if command.Kind == admin.Cancel && undos > 0 {
+		fmt.Fprintf(out.Stderr, "%s. Each leaves its step's effect in place, and is owed.\n", control.DroppedUndos(undos))
+	}
 	return x.submit(ctx, c, out, command)
 }
 
@@ -102,6 +108,7 @@ type item struct {
 	CallerHash   string       `json:"caller_hash"`
 	Queue        string       `json:"queue"`
 	Paused       bool         `json:"paused"`
+	Undo         bool         `json:"undo"`
 	Actions      []admin.Kind `json:"actions"`
 	OneAtATime   []admin.Kind `json:"one_at_a_time"`
 	MayDuplicate bool         `json:"may_duplicate"`
