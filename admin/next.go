@@ -107,6 +107,9 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, causes []waitC
 			warning = notByHand
 		}
 	}
+	if w.stopped && r.stopped {
+		return w.next(r.Reason, "A worker still has to end it.", w.Text, warning)
+	}
 	if w.stopped {
 		return w.next(doubt, w.Text, warning)
 	}
@@ -117,7 +120,7 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, causes []waitC
 		failingSince = rec.FirstCallAt
 	}
 	if !failingSince.IsZero() && now.Sub(failingSince) >= longRetryingAfter {
-		return act(fixCause, "It has been failing for "+span(now.Sub(failingSince))+".", coming, w.Text, warning)
+		return longFailing(r, now.Sub(failingSince), coming, w.Text, warning)
 	}
 
 	var search, escalation string
@@ -128,6 +131,15 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, causes []waitC
 		escalation = "If nothing changes, it needs an operator in " + span(longRetryingAfter-now.Sub(failingSince)) + "."
 	}
 	return w.next(doubt, search, coming, w.Text, escalation, warning)
+}
+
+// longFailing returns Request.Next for work that has been retried for the given time.
+func longFailing(r *Request, elapsed time.Duration, sentences ...string) Next {
+	if r.LastError == "" {
+		return act("Check its workers.",
+			"No attempt has recorded a result for "+span(elapsed)+", as when a worker is killed.", join(sentences))
+	}
+	return act(fixCause, "It has been failing for "+span(elapsed)+".", join(sentences))
 }
 
 // nextAttemptAt returns the earliest time of the next attempt at r.
@@ -177,7 +189,7 @@ func nextForEntry(r *Request, e scheduler.Entry, causes []waitCause, now time.Ti
 	coming := describeStep(r, now)
 	if len(e.History) > 1 {
 		if failing := now.Sub(e.History[0].EarliestAt()); failing >= longRetryingAfter {
-			return act(fixCause, "It has been failing for "+span(failing)+".", coming, w.Text)
+			return longFailing(r, failing, coming, w.Text)
 		}
 	}
 	return w.next(coming, w.Text)

@@ -142,7 +142,7 @@ func (v *view) stalledWork(s *summary) (items []Item) {
 	for _, g := range groupsOf(s.Queues) {
 		if g.LongRetrying > 0 {
 			add("Failing", fmt.Sprintf("%s: %d failing for 15 minutes or more", g.Title, g.LongRetrying),
-				link("work", "state", "retrying", "name", g.ID), "The retries go on. Open one to see its error.")
+				link("work", "state", "retrying", "name", g.ID), "Open one to see what has happened.")
 		}
 	}
 	for _, topic := range v.Topics() {

@@ -51,7 +51,12 @@ const noticeable = 10 * time.Second
 // addHistory adds the attempts at rec and the pauses of its queue to r.Evidence, and sets r.Delay.
 func (a *Admin) addHistory(ctx context.Context, r *Request, rec *engine.Record) error {
 	attempts := rec.Timeline()
-	r.Evidence = append(evidenceOf(attempts), r.Evidence...)
+	entries := evidenceOf(attempts)
+	leaseExpired := !rec.State.Final() && rec.Owner != "" && !rec.Leased(a.now(), 0)
+	if last := len(entries) - 1; leaseExpired && last >= 0 && !entries[last].Failed {
+		entries[last].Interrupted = true // although no other attempt has taken over yet
+	}
+	r.Evidence = append(entries, r.Evidence...)
 
 	due, end := rec.CreatedAt, cmp.Or(r.FinishedAt, a.now())
 	if rec.StartAt.After(due) {
@@ -339,6 +344,8 @@ func endOf(r Request) milestone {
 	r.SettledByHand = false // that came later, and has its own entry
 	m := milestone{Title: label(statusOf(r)), At: r.FinishedAt, Error: r.LastError}
 	switch {
+	case r.stopped:
+		m.Error = "" // it only repeats that the work was given up
 	case r.State == engine.Succeeded, r.SagaStatus == step.Completed:
 		m.Tone = Good
 	case r.State == engine.Failed, r.SagaStatus == step.UndoFailed, r.DeadLetter != nil:
@@ -358,6 +365,8 @@ func statusOf(r Request) string {
 		return r.SagaStatus
 	case r.Owed:
 		return "owed"
+	case r.stopped && r.Stage != string(scheduler.Running) && !needsOperator(scheduler.State(r.Stage)):
+		return "stopped"
 	case r.Stage == "" || r.Stage == string(engine.StageFinished):
 		return string(r.State)
 	}

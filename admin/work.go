@@ -34,10 +34,10 @@ func (a *Admin) requestOfWork(q *control.Queue, e scheduler.Entry, causes []wait
 	} else {
 		r.Caller, r.owner = e.Tenant, owner{name: e.Tenant}
 	}
-	a.adviseWork(&r, e, causes)
 	for _, attempt := range e.History {
 		r.LastError = cmp.Or(attempt.Error, r.LastError)
 	}
+	a.adviseWork(&r, e, causes)
 	return r
 }
 
