@@ -213,9 +213,12 @@ type milestone struct {
 	Tone                 Tone
 	Future               bool
 
-	failedAttempt bool        // with its error
-	Earlier       []milestone // the failed attempts that came directly before this one
+	series  string      // "attempt" for a failed one with its error, or "lookup"
+	Earlier []milestone // the lines of that series that came directly before this one
 }
+
+// Folded describes m.Earlier, such as "2 earlier lookups".
+func (m milestone) Folded() string { return plural(int64(len(m.Earlier)), "earlier "+m.series) }
 
 // Timeline returns what has happened to r, oldest first, followed by its next attempt if one is planned.
 func (v *view) Timeline(r Request) []milestone {
@@ -248,17 +251,21 @@ func (v *view) Timeline(r Request) []milestone {
 
 	planned := r.SagaStatus == "" && !r.Paused && r.Stage != string(scheduler.Running)
 	if planned && r.NextAttemptAt.After(v.shownAt) {
-		all = append(all, milestone{Title: "Next attempt", At: r.NextAttemptAt, Future: true})
+		title := "Next attempt"
+		if r.looksUpNext {
+			title = "Next lookup"
+		}
+		all = append(all, milestone{Title: title, At: r.NextAttemptAt, Future: true})
 	}
 	return all
 }
 
-// foldFailures folds each series of failed attempts into its last. Their errors are usually alike, and
+// foldFailures folds each series of failed attempts or lookups into its last. Their errors are usually alike, and
 // would push the advice off the screen.
 func foldFailures(all []milestone) (folded []milestone) {
 	for _, m := range all {
 		last := len(folded) - 1
-		if last >= 0 && m.failedAttempt && folded[last].failedAttempt {
+		if last >= 0 && m.series != "" && m.series == folded[last].series {
 			m.Earlier = slices.Concat(folded[last].Earlier, folded[last:])
 			folded = folded[:last]
 		}
@@ -288,12 +295,19 @@ func attemptsOf(r Request) (all []milestone) {
 		number = 0
 	}
 	for _, e := range attempts {
+		if isLookup(e.Detail) {
+			all = append(all, lookupOf(e))
+			continue
+		}
+
 		number++
 		m := milestone{Title: fmt.Sprint("Attempt ", number), At: e.At, Error: e.Detail, Tone: Info}
 		switch {
 		case e.Failed:
 			m.Title, m.Tone = m.Title+" "+failedVerb(&r), Bad
-			m.failedAttempt = e.Detail != ""
+			if e.Detail != "" {
+				m.series = "attempt"
+			}
 		case e.Interrupted:
 			m.Title, m.Tone = m.Title+" was interrupted", Warning
 			m.Detail = "It recorded no result, as when its process is killed. It may have taken effect."
@@ -303,6 +317,14 @@ func attemptsOf(r Request) (all []milestone) {
 		all = append(all, m)
 	}
 	return all
+}
+
+// lookupOf returns the line for an attempt that made no call, so that it does not look like another charge.
+func lookupOf(e Evidence) milestone {
+	if isEmptyLookup(e.Detail) {
+		return milestone{Title: "Lookup found nothing", At: e.At, Tone: Info, series: "lookup"}
+	}
+	return milestone{Title: "Lookup got no result", At: e.At, Error: e.Detail, Tone: Warning, series: "lookup"}
 }
 
 // leaseToken matches the actor of an entry that an attempt has written.

@@ -109,3 +109,27 @@ func TestWork_ListsOnlyMessagesThatStillFail(t *testing.T) {
 		equal(t, "listed while no process runs", retrying() > 0, true)
 	}
 }
+
+func TestTimeline_TellsLookupsFromCalls(t *testing.T) {
+	t.Parallel()
+	lookupErr := retryproof.ErrNotAtProvider
+	s := newShop(t, func(_ *retryproof.Config, op *operation) {
+		op.Lookup = func(context.Context, string, string) (charge, error) { return charge{"ch_1"}, lookupErr }
+	})
+	id := s.unknown("ann", "k")
+	lookUp := func(err error) {
+		lookupErr = err
+		s.clock.Advance(time.Hour)
+		s.step("recover:pay")
+	}
+
+	lookUp(errTimeout)
+	lookUp(retryproof.ErrNotAtProvider)
+	wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200,
+		"Attempt 1 ", "Lookup got no result", "Lookup found nothing", "1 earlier lookup", "Next lookup")
+	equal(t, "a second attempt", s.shows("request?id="+id, "Attempt 2"), false)
+
+	lookUp(nil)
+	equal(t, "calls", s.calls, 1)
+	wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200, "It has succeeded.", "An attempt is not always a call")
+}
