@@ -127,7 +127,7 @@ var extensionName = regexp.MustCompile(`^[a-z][a-z-]*$`)
 // every value. To keep stored data from injecting markup, no code in this package may convert a
 // value to template.HTML.
 func parsePages(extensions []Extension) (*template.Template, error) {
-	pages := template.New("").Funcs(template.FuncMap{"label": label, "link": link})
+	pages := template.New("").Funcs(template.FuncMap{"label": label, "link": link, "resultOf": resultOf})
 	pages = template.Must(pages.ParseFS(files, "console/*.html"))
 	for _, e := range extensions {
 		if !extensionName.MatchString(e.Name) || e.Name == "action" || pages.Lookup(e.Name+".html") != nil {

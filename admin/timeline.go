@@ -89,7 +89,7 @@ func (a *Admin) pausesOf(ctx context.Context, queueID string, from, to time.Time
 	err := a.service.ActionsBefore(ctx, to, func(row *control.Action) bool {
 		read++
 		steers := row.Kind == control.Pause || row.Kind == control.Resume
-		if !steers || row.Name != queueID || row.Status != control.Done {
+		if !steers || row.Name != queueID || row.Status != control.Done || row.Detail == control.Unchanged {
 			return read < maxActionsRead
 		}
 

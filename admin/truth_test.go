@@ -188,3 +188,18 @@ func TestExtension_RequestThatHadNoEffectIsLoggedAsFailed(t *testing.T) {
 		equal(t, "status", all(s, s.Actions, admin.Filter{})[0].Status, c.want)
 	}
 }
+
+func TestPause_RepeatedIsLoggedAsUnchanged(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.start("a", 0)
+	const unchanged = `data-value="unchanged"`
+	for i, kind := range []admin.Kind{admin.Pause, admin.Pause, admin.Resume, admin.Resume} {
+		s.clock.Advance(time.Minute)
+		action := s.submit(s.Admin, command(kind, "operation/pay"), admin.Done)
+		equal(t, fmt.Sprint(kind, " is unchanged"), s.shows("queues?action="+action.ID, unchanged), i%2 == 1)
+	}
+
+	equal(t, "in the audit log", strings.Count(send(s.console(), "GET /actions", "").Body.String(), unchanged), 2)
+	equal(t, "entries in the timeline", len(s.request(id).Evidence), 2)
+}

@@ -120,12 +120,7 @@ func (s *Service) apply(ctx context.Context, a *Action) (string, error) {
 	case GiveUp:
 		return s.giveUp(ctx, a)
 	case Pause, Resume:
-		kind, name, _ := strings.Cut(a.Name, "/")
-		name, _ = url.PathUnescape(name) // QueueID has escaped it
-		if a.Kind == Pause && kind == "operation" {
-			return pauseWarning, s.Scheduler.SetPaused(ctx, kind, name, true)
-		}
-		return "", s.Scheduler.SetPaused(ctx, kind, name, a.Kind == Pause)
+		return s.setPaused(ctx, a)
 	case Restored:
 		return restoreWarning, s.Scheduler.Restore.MarkRestored(ctx)
 	case Dismiss:
@@ -140,6 +135,32 @@ func (s *Service) apply(ctx context.Context, a *Action) (string, error) {
 		return "", s.Discard(ctx, a.Name, letter)
 	}
 	return "", store.Invalid("unknown kind of action")
+}
+
+// Unchanged is the Action.Detail of a pause or a resume that had nothing to do. It is stored.
+const Unchanged = "the queue was already in that state"
+
+// setPaused pauses or resumes a queue, and returns the value for a.Detail.
+func (s *Service) setPaused(ctx context.Context, a *Action) (string, error) {
+	kind, name, _ := strings.Cut(a.Name, "/")
+	name, _ = url.PathUnescape(name) // QueueID has escaped it
+	pause := a.Kind == Pause
+	wasPaused, err := s.Scheduler.Paused(ctx, kind, name)
+	if err != nil {
+		return "", err
+	}
+
+	// A repeated command writes too, because that stops a delayed write of the opposite command.
+	if err := s.Scheduler.SetPaused(ctx, kind, name, pause); err != nil {
+		return "", err
+	}
+	switch {
+	case wasPaused == pause:
+		return Unchanged, nil
+	case pause && kind == manifest.Operation:
+		return pauseWarning, nil
+	}
+	return "", nil
 }
 
 // These begin the entries in an audit trail with which an operator sets work going again. They are stored.
