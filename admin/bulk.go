@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -76,8 +77,9 @@ func targetsOf(data any) (targets []Request, next string) {
 		return targets, data.Next
 	case Page[DeadLetter]:
 		for _, d := range data.Items {
-			actions := []Kind{Redrive, Discard}
-			targets = append(targets, Request{ID: retrytype.ID(d.ID), Actions: actions, Caller: d.Caller, CallerHash: d.CallerHash})
+			t := requestOfDeadLetter(d)
+			t.Caller, t.CallerHash = d.Caller, d.CallerHash
+			targets = append(targets, t)
 		}
 		return targets, data.Next
 	}
@@ -157,6 +159,9 @@ func (v *view) addButtons(ctx context.Context) error {
 			if slices.Contains(t.Actions, b.Kind) && !slices.Contains(t.OneAtATime, b.Kind) {
 				b.add(t)
 			}
+			if b.Kind == Redrive && v.inPausedSubscription(t) {
+				b.Question = "Redrive? The subscription " + t.DeadLetter.Subscription + " is paused, but a redrive runs its handler anyway."
+			}
 		}
 		if b.mixesDuplicates() {
 			v.MixedOperations = b.Operations
@@ -165,6 +170,13 @@ func (v *view) addButtons(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// inPausedSubscription reports whether t is a dead letter of a subscription that is paused.
+func (v *view) inPausedSubscription(t Request) bool {
+	return t.DeadLetter != nil && slices.ContainsFunc(v.summary().Queues, func(q *control.Queue) bool {
+		return q.Paused && q.Kind == manifest.Subscription && q.Name == t.DeadLetter.Subscription
+	})
 }
 
 // Rejected reports whether the page is a list that has come back with a rejected form. It must then

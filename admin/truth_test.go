@@ -203,3 +203,23 @@ func TestPause_RepeatedIsLoggedAsUnchanged(t *testing.T) {
 	equal(t, "in the audit log", strings.Count(send(s.console(), "GET /actions", "").Body.String(), unchanged), 2)
 	equal(t, "entries in the timeline", len(s.request(id).Evidence), 2)
 }
+
+func TestRedrive_SaysThatItIgnoresAPause(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	letters := s.deadLetters(retryproof.Event{ID: "a"}, retryproof.Event{ID: "b"})
+	s.handleErr = nil
+
+	const warning = "is paused, but a redrive runs its handler"
+	for i, paused := range []bool{false, true} {
+		if paused {
+			s.submit(s.Admin, command(admin.Pause, "subscription/billing"), admin.Done)
+		}
+		equal(t, "the list warns", s.shows("dead-letters", warning), paused)
+		equal(t, "the page warns", s.shows("request?id="+url.QueryEscape(letters[i]), warning), paused)
+
+		detail := s.submit(s.Admin, command(admin.Redrive, letters[i]), admin.Done).Detail
+		equal(t, "the action warns", strings.Contains(detail, warning), paused)
+	}
+	equal(t, "handled", s.handled, 2)
+}
