@@ -37,6 +37,12 @@ type problem struct {
 	field            *FieldError
 }
 
+// denial is the page for a visitor who may see nothing of the service.
+type denial struct {
+	Message     string
+	TypedFields map[string]string // of a form whose operator's sign-in has expired
+}
+
 // deny responds to a request that Config.Authorize has rejected.
 func (v *view) deny(w http.ResponseWriter, err error) {
 	if v.config.Challenge != "" {
@@ -61,13 +67,16 @@ func (v *view) deny(w http.ResponseWriter, err error) {
 		return
 	}
 
-	message := sentence(details.Detail)
+	page := denial{Message: sentence(details.Detail)}
 	if sameOrigin {
-		message += " Sign in with an account that has access, or ask the service's owner for one."
+		page.Message += " Sign in with an account that has access, or ask the service's owner for one."
+		_ = r.ParseForm() // a malformed form has no values to keep
+		v.form = r.PostForm
+		page.TypedFields = v.TypedFields()
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(details.Status)
-	_ = v.pages.ExecuteTemplate(w, "denied", message) // fails only if the client has disconnected
+	_ = v.pages.ExecuteTemplate(w, "denied", page) // fails only if the client has disconnected
 }
 
 // authorizeAs calls Config.Authorize as if the same operator had used another method.

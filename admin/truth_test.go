@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
@@ -222,4 +223,16 @@ func TestRedrive_SaysThatItIgnoresAPause(t *testing.T) {
 		equal(t, "the action warns", strings.Contains(detail, warning), paused)
 	}
 	equal(t, "handled", s.handled, 2)
+}
+
+func TestForm_ExpiredSignInKeepsWhatWasTyped(t *testing.T) {
+	t.Parallel()
+	h := must(newShop(t).Handler(admin.Config{Authorize: as("", http.ErrNoCookie)}))
+	submit := func(site string) *httptest.ResponseRecorder {
+		const form = "kind=resolve&reply=%3Cb%3Ech_42&reason=ticket+9"
+		return send(h, "POST /actions", form, "Content-Type", formType, "Accept", "text/html", "Sec-Fetch-Site", site)
+	}
+
+	wantPage(t, submit("same-origin"), http.StatusUnauthorized, "&lt;b&gt;ch_42", "ticket 9")
+	equal(t, "a forged form is shown", strings.Contains(submit("cross-site").Body.String(), "ticket 9"), false)
 }
