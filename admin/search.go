@@ -7,7 +7,6 @@ import (
 
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
-	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Search returns the work in any stage that matches f.Contains, with each page sorted newest first.
@@ -149,7 +148,7 @@ func (a *Admin) likelyMatches(ctx context.Context, f Filter) ([]Request, error) 
 	if err != nil {
 		return nil, err
 	}
-	rec, err := a.service.IDs.Find(ctx, a.service.DB, retrytype.ID(f.Contains))
+	rec, err := a.findTyped(ctx, f.Contains)
 	if err != nil {
 		return nil, err
 	}

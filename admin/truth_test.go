@@ -236,3 +236,12 @@ func TestForm_ExpiredSignInKeepsWhatWasTyped(t *testing.T) {
 	wantPage(t, submit("same-origin"), http.StatusUnauthorized, "&lt;b&gt;ch_42", "ticket 9")
 	equal(t, "a forged form is shown", strings.Contains(submit("cross-site").Body.String(), "ticket 9"), false)
 }
+
+func TestRequest_IsFoundInCapitals(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.unknown("ann", "k")
+	for _, typed := range []string{id, s.request(id).ProviderKey} {
+		equal(t, typed, s.shows("request?id="+strings.ToUpper(typed), `value="`+id+`"`), true)
+	}
+}
