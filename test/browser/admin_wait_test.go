@@ -1,0 +1,121 @@
+//go:build integration
+
+package browser
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/store"
+)
+
+func TestAdmin_NamesAnOutageOnBothPages(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	define := func(name string, err error) (start func() string) {
+		job, defineErr := retryproof.DefineJob(s.client, name, func(context.Context, string) error { return err })
+		s.must(defineErr)
+		return func() (page string) {
+			s.must(s.client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+				started, err := job.Start(ctx, tx, "ann@example.com")
+				page = "request?id=" + string(started.ID)
+				return err
+			}))
+			return page
+		}
+	}
+	email, sms := define("email", errors.New("535 authentication failed")), define("sms", retryproof.Throttled(time.Minute))
+	for range 7 {
+		email()
+		s.clock.Advance(time.Minute)
+		s.run("manifest", "recover:email")
+	}
+	sms()
+	s.run("recover:sms")
+	console := s.consoleURL()
+
+	p := openTab(t, console+"overview")
+	p.wantText("#needs", "email", "Every attempt in its queue is failing")
+	p.wantText("#waits", "sms", "throttled")
+	p.inspect("overview")
+
+	for _, c := range [][2]string{{sms(), "throttled"}, {email(), "Every attempt in its queue is failing"}} {
+		p.do(chromedp.Navigate(console + c[0]))
+		p.wantText("#next", c[1])
+		p.assert(`!document.getElementById('next').textContent.includes('No action needed')`)
+	}
+	p.inspect("request")
+}
+
+func TestAdmin_CancelOfAnUndoSaysWhatIsDropped(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.broken.Store(true)
+	s.startCheckout()
+	s.submit(admin.Pause, "operation/checkout.refund")
+	s.advanceSagas()
+	s.startReceipt(1, 0)
+
+	p := openTab(t, s.consoleURL()+"work?state=waiting")
+	wantDialog := func(button, condition string) {
+		t.Helper()
+		p.run(`window.dialog = ''
+			window.confirm = (text) => { dialog = text; return false }
+			const button = ` + p.awaitElement(button) + `
+			button.form.elements.reason.value = 'ticket 7'
+			button.click()`)
+		p.assert(condition)
+	}
+	wantDialog("#all-cancel", `/effect of its step stays.*2 items.*drops 1 undo\./s.test(dialog)`)
+	p.press("[name=target]:not([data-undo])")
+	wantDialog("#cancel", `dialog.includes('1 item') && !dialog.includes('drops')`)
+	p.press("[data-undo]")
+	wantDialog("#cancel", `/2 items.*drops 1 undo\./.test(dialog)`)
+
+	p.follow("tr:has([data-undo]) a.open")
+	wantDialog("#cancel", `dialog.includes('effect of its step stays') && !dialog.includes('undone')`)
+	p.confirm("cancel")
+	p.wantText("#next", "owed")
+}
+
+func TestAdmin_ExpiredSignInKeepsTheReply(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	scope := retryproof.Scope{Caller: "ann", Key: "top-up-1"}
+	if _, err := s.topUp.Do(t.Context(), scope, map[string]int{"cents": 500}); err == nil {
+		t.Fatal("the top-up has succeeded, want an unknown outcome")
+	}
+
+	var expired atomic.Bool
+	console, err := admin.New(s.client).Handler(admin.Config{Authorize: func(*http.Request) (string, error) {
+		if expired.Load() {
+			return "", http.ErrNoCookie
+		}
+		return "olga", nil
+	}})
+	s.must(err)
+	server := httptest.NewServer(console)
+	t.Cleanup(server.Close)
+
+	p := openTab(t, server.URL+"/request?id="+string(s.topUp.ID(scope)))
+	p.expectRejections()
+	p.press("#succeeded")
+	p.run(`document.getElementById('reply').value = '{"id": "ch_42"}'`)
+	expired.Store(true)
+	p.confirm("resolve")
+	p.wantText("main", "Access denied", `{"id": "ch_42"}`, "ticket 7")
+	p.screenshot("admin-sign-in-expired")
+
+	expired.Store(false)
+	p.navigateBy(`location.reload()`)
+	p.wantText("#next", "It has succeeded.")
+}
