@@ -41,6 +41,27 @@ jobs:
         if: runner.os == 'Linux'
         run: GOOS=windows go vet -tags integration work
 
+  # The library relies on internals of net/http and encoding/json, so test a release of Go before users get it.
+  next-go:
+    name: Go only (release candidate)
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    env:
+      CGO_ENABLED: "0"
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
+        with:
+          go-version: stable
+          cache-dependency-path: "**/go.sum"
+      - name: Run the short tests, if a release candidate is out
+        shell: bash
+        run: |
+          newest=$(curl -fsS 'https://go.dev/dl/?mode=json&include=all' | jq -r '.[0].version')
+          if [[ $newest == *rc* ]]; then GOTOOLCHAIN=$newest scripts/test.sh; fi
+
   vulnerabilities:
     name: Known vulnerabilities
     runs-on: ubuntu-24.04
