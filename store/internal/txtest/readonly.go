@@ -84,21 +84,42 @@ func (s *shop[T]) readOnlyWithMixedWrites(t *testing.T) {
 	s.Want(t, "[]", "[]")
 }
 
-// readOnlyInOwnTransaction tests the documented limit. The store cannot see the statements of a transaction
-// that the application began, so it cannot tell them from the read-only one's.
+// readOnlyInOwnTransaction starts a payment in a transaction that the application began. Its Prepare reserves
+// funds and starts a job while a read-only transaction is open.
 func (s *shop[T]) readOnlyInOwnTransaction(t *testing.T) {
+	job, err := retryproof.DefineJob(s.client, "mail", func(context.Context, int) error { return nil })
+	Must(t, err)
+
+	var mail retrytype.ID
+	pay, err := retryproof.Define(s.client, "pay", retryproof.Operation[T, int, int, int]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (int, error) { return 0, nil },
+		Prepare: func(ctx context.Context, tx T, _ int) error {
+			WantNotDone(t, s.client.AfterCommit(ctx, func(context.Context) {}), retrytype.CodeInvalid)
+
+			reading, err := s.BeginReadOnly(ctx)
+			Must(t, err)
+			Must(t, reading.Exec(ctx, "SELECT 1"), s.Exec(ctx, Insert(1)))
+			started, err := job.Start(ctx, tx, 1)
+			mail = started.ID
+			Must(t, err, reading.Rollback(ctx))
+
+			// Any other nested transaction is still a savepoint.
+			writing, err := s.Begin(ctx, false)
+			Must(t, err)
+			Must(t, writing.Exec(ctx, Insert(2)))
+			return writing.Rollback(ctx)
+		},
+	})
+	Must(t, err)
+	Must(t, s.client.Transact(t.Context(), func(context.Context, T) error { return nil })) // a service's first transaction
+
 	own, err := s.Begin(t.Context(), false)
 	Must(t, err)
 	defer func() { _ = own.Rollback(t.Context()) }()
+	Must(t, errOf(pay.Start(t.Context(), own.Native.(T), retrytype.Scope{Key: "order-1"}, 1)))
+	Must(t, own.Commit(t.Context()))
 
-	ctx := store.ContextWithTx(t.Context(), s.DB, own.Native.(T)) // as for Operation.Prepare
-	WantNotDone(t, s.client.AfterCommit(ctx, func(context.Context) {}), retrytype.CodeInvalid)
-
-	Must(t, Publish(ctx, own, 1))
-	reading, err := s.BeginReadOnly(ctx)
-	Must(t, err)
-	Must(t, Publish(ctx, own, 2), reading.Exec(ctx, Insert(1)), reading.Rollback(ctx))
-	Must(t, Publish(ctx, own, 3), own.Commit(ctx))
-
-	s.Want(t, "[]", "[1 3]")
+	s.Want(t, "[1]", "[]")
+	Must(t, errOf(job.Get(t.Context(), mail)))
 }
