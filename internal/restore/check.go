@@ -94,7 +94,7 @@ func (g *Gate) runCheck(ctx context.Context) error {
 	}
 	g.mu.Unlock()
 
-	if g.passed(v) || v.failed { // no check is needed, or the database is down
+	if g.passed(v) || v.contact.failed() { // no check is needed, or the database is down
 		return nil
 	}
 
@@ -151,7 +151,7 @@ func (g *Gate) recordStop(ctx context.Context) {
 
 	ctx = context.WithoutCancel(ctx)
 	v := g.look(ctx)
-	if v.failed {
+	if v.contact.failed() {
 		g.Logger.Warn(notRecorded, "error", "the database is unavailable")
 		return
 	}
