@@ -225,3 +225,46 @@ func TestPlans_LeaveTheApplicationsSettingAlone(t *testing.T) {
 		}
 	}
 }
+
+// With sequential scans disabled and JIT on, a trigger that has to scan a table is compiled at each execution.
+func TestPlans_TriggersRunWithoutJITAndTheApplicationKeepsItsOwn(t *testing.T) {
+	t.Parallel()
+	schema := newSchema(t)
+	s := newStore(t, testservice.Postgres(t), postgres.Config{Schema: schema, Migrate: true})
+	client, err := retryproof.New(s, retryproof.Config{Service: "shop"})
+	must(t, err)
+	job, err := retryproof.DefineJob(client, "mail", func(context.Context, int) error { return nil })
+	must(t, err)
+
+	_, err = s.Pool().Exec(t.Context(), fmt.Sprintf(`
+		CREATE FUNCTION %[1]s.cheap() RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN
+			ASSERT current_setting('enable_seqscan') = 'on' OR current_setting('jit') = 'off', 'a scan would be compiled';
+			RETURN true;
+		END $$;
+		CREATE FUNCTION %[1]s.audit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+			PERFORM %[1]s.cheap();
+			RETURN NULL;
+		END $$;
+		CREATE TRIGGER audit AFTER INSERT OR UPDATE ON %[1]s.operations EXECUTE FUNCTION %[1]s.audit()`, schema))
+	must(t, err)
+
+	for _, want := range []string{"on", "off"} {
+		scope := retryproof.Scope{Endpoint: "order", Key: retryproof.Key(want)}
+		got, err := retryproof.Once(t.Context(), client, scope, 0, func(ctx context.Context, tx pgx.Tx) (jit string, err error) {
+			if _, err := tx.Exec(ctx, "SET LOCAL jit = "+want); err != nil {
+				return "", err
+			}
+			started, err := job.Start(ctx, tx, 1)
+			if err != nil {
+				return "", err
+			}
+			if err := job.Cancel(ctx, tx, started.ID); err != nil {
+				return "", err
+			}
+			return jit, tx.QueryRow(ctx, "SHOW jit").Scan(&jit)
+		})
+		if got != want || err != nil {
+			t.Errorf("got the setting %q and the error %v, want %s", got, err, want)
+		}
+	}
+}
