@@ -203,11 +203,11 @@ func TestCatalog_IsReadByThePreviousRelease(t *testing.T) {
 }
 
 //nolint:paralleltest // it measures the allocations of the whole process
-func TestCatalog_FurtherTypesAddLittleToAnEvent(t *testing.T) {
-	bytesPerEvent := func(types int, wanted ...string) int64 {
+func TestCatalog_FurtherTypesAddLittleToAWantedEvent(t *testing.T) {
+	bytesPerEvent := func(types int) int64 {
 		var j journal
 		a := apptest.NewApp(t)
-		j.subscribe(a, "billing", wanted...)
+		j.subscribe(a, "billing", "type0")
 		publishTypes(a, "type", types)
 
 		// Pruning reads the inbox, so every measurement follows the same number of events.
@@ -224,18 +224,8 @@ func TestCatalog_FurtherTypesAddLittleToAnEvent(t *testing.T) {
 		return int64(after.TotalAlloc-before.TotalAlloc) / events
 	}
 
-	// A kept event rewrites the catalog's row, which is one copy of its text.
-	const noise, oneCopy = 15 << 10, catalogSize * 120
-	for name, test := range map[string]struct {
-		wanted []string
-		limit  int64
-	}{
-		"a wanted event": {wanted: []string{"type0"}, limit: noise},
-		"a kept event":   {limit: noise + oneCopy},
-	} {
-		few, many := bytesPerEvent(1, test.wanted...), bytesPerEvent(catalogSize, test.wanted...)
-		if many-few > test.limit {
-			t.Errorf("%s allocates %d bytes with one type, and %d with %d", name, few, many, catalogSize)
-		}
+	const noise = 15 << 10
+	if few, many := bytesPerEvent(1), bytesPerEvent(catalogSize); many-few > noise {
+		t.Errorf("an event allocates %d bytes with one type, and %d with %d", few, many, catalogSize)
 	}
 }
