@@ -8,7 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/retryproof/retryproof/queue/kafka"
 )
@@ -136,6 +139,41 @@ func TestTransformer_RetriesWithoutDuplicateOutput(t *testing.T) {
 		}
 		sameOnce(t, url, to, want)
 	})
+}
+
+func TestTransformer_ReportsATopicThatItMayNotRead(t *testing.T) {
+	t.Parallel()
+	url, broker := fake(t)
+	from, to, want := input(t, url, 1)
+	tr := copying(t, url, from, to, from, pass)
+
+	denied := broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+	until(t, "the error", func() bool {
+		_, err := tr.RunOnce(t.Context())
+		return errors.Is(err, kerr.TopicAuthorizationFailed)
+	})
+
+	denied.Remove()
+	until(t, "the record", func() bool {
+		n, _ := tr.RunOnce(t.Context()) // errors from before may still be buffered
+		return n == 1
+	})
+	sameOnce(t, url, to, want)
+}
+
+func TestTransformer_EndOfTheWaitIsNoError(t *testing.T) {
+	t.Parallel()
+	url, _ := fake(t)
+	from, to, _ := input(t, url, 0)
+	tr := copying(t, url, from, to, from, pass)
+
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, ctx := range []context.Context{t.Context(), canceled} {
+		if n, err := tr.RunOnce(ctx); n != 0 || err != nil {
+			t.Errorf("got %d, %v; want no record and no error", n, err)
+		}
+	}
 }
 
 func TestNewTransformer_RejectsInvalidConfig(t *testing.T) {
