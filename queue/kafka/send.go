@@ -62,8 +62,7 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 // every buffered record of that partition, so no later message of the same group is stored.
 func (q *Queue) produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, records []*kgo.Record) (ok bool) {
 	// The client fails the records that it has not sent when the context unsent ends, after three
-	// quarters of the remaining time. Those failures arrive before ctx ends, so the records can be
-	// reported as NotDone (not stored) instead of Unknown.
+	// quarters of the remaining time. That leaves time for the results of those that it has sent.
 	deadline, _ := ctx.Deadline() // Send always sets one.
 	unsent, cancel := context.WithTimeout(ctx, time.Until(deadline)*3/4)
 	defer cancel()
@@ -95,17 +94,22 @@ func (q *Queue) produce(ctx context.Context, client *kgo.Client, batch *broker.B
 }
 
 // sendError converts a record's produce error to one with the outcome NotDone (not stored) or
-// Unknown. A timeout is NotDone, because the idempotent producer expires a record only if no broker
-// can have stored it. A broker's rejection is usually Unknown, because an earlier attempt by the
-// client may have been stored. It is NotDone only if its cause, such as a missing topic, would have
-// failed every attempt.
+// Unknown. It is usually Unknown, because an earlier attempt by the client may have been stored. That
+// includes a timeout: after a retriable rejection, such as a change of leader, the client lets a record
+// expire that the former leader has stored. It is NotDone only if its cause, such as a missing topic,
+// would have failed every attempt.
 func (q *Queue) sendError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded),
 		errors.Is(err, kgo.ErrRecordTimeout), errors.Is(err, kgo.ErrRecordRetries):
-		return broker.Unavailable("no Kafka broker accepted the message in time", err)
+		return &retrytype.Error{
+			Outcome: retrytype.Unknown,
+			Code:    retrytype.CodeUnavailable,
+			Message: "no Kafka broker confirmed the message in time",
+			Err:     err,
+		}
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID):
 		return broker.Unavailable("Kafka topic does not exist", err)
 	case errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.ClusterAuthorizationFailed):

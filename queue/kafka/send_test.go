@@ -31,14 +31,15 @@ func outcome(t *testing.T, q *kafka.Queue, m queue.Message) (retrytype.Outcome, 
 	return retrytype.OutcomeOf(err), retrytype.CodeOf(err)
 }
 
-func TestSend_RejectedWriteIsNotDone(t *testing.T) {
+// The driver sees only the timeout, and not whether one of the rejected attempts was stored.
+func TestSend_TimeoutAfterRejectionsIsUnknown(t *testing.T) {
 	t.Parallel()
 	url, broker := fake(t)
 	cfg := fresh(1)
 	q := open(t, url, cfg)
 	fault := broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: -1})
-	if got, code := outcome(t, q, message("rejected", "g")); got != retrytype.NotDone || code != retrytype.CodeUnavailable {
-		t.Errorf("too few replicas: got %v and %v, want %v and %v", got, code, retrytype.NotDone, retrytype.CodeUnavailable)
+	if got, code := outcome(t, q, message("rejected", "g")); got != retrytype.Unknown || code != retrytype.CodeUnavailable {
+		t.Errorf("too few replicas: got %v and %v, want %v and %v", got, code, retrytype.Unknown, retrytype.CodeUnavailable)
 	}
 	fault.Remove()
 	send(t, q, message("taken", "g"))
