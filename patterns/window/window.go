@@ -43,8 +43,7 @@ type Window struct {
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
 	// Observe receives one of the Observed constants for every call to Enter, and the error for
-	// ObservedFailedOpen. It must not block. If it is nil, an error with CodeMisconfigured, such as a
-	// missing table, is logged with slog.Default.
+	// ObservedFailedOpen. It must not block. If it is nil, that error is logged with slog.Default.
 	Observe func(what string, err error)
 }
 
@@ -126,8 +125,8 @@ func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 	switch {
 	case w.Observe != nil:
 		w.Observe(what, err)
-	case retrytype.CodeOf(err) == retrytype.CodeMisconfigured:
-		// Unlike an outage, this error lasts, so the limit would never apply.
+	case err != nil:
+		// Some errors last, such as a wrong password, and the limit then never applies.
 		slog.ErrorContext(ctx, "window: request admitted unchecked", "error", err)
 	}
 	return others
