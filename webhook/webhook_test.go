@@ -382,7 +382,11 @@ func TestPublish_StoresNothingIfInvalidOrRolledBack(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, f *fixture) {
 		app, client := f.process(f.db)
-		for _, e := range []retryproof.Event{{Group: "a", Body: []byte("tea")}, {Body: []byte("1")}} {
+		for _, e := range []retryproof.Event{
+			{Group: "a", Body: []byte("tea")},
+			{Body: []byte("1")},
+			{Group: "a", Body: []byte("\"caf\xe9\"")},
+		} {
 			err := app.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
 				f.check(client.Publish(ctx, tx, retryproof.Event{Group: "a", Body: []byte("1")}))
 				return client.Publish(ctx, tx, e)
@@ -415,6 +419,7 @@ func TestPublisher_DefaultTransportRejectsInternalAddresses(t *testing.T) {
 	for address, want := range map[string]bool{
 		"93.184.216.34": true, "2606:2800:220:1::1": true,
 		"10.0.0.1": false, "169.254.169.254": false, "100.100.100.200": false, "0.0.0.0": false,
+		"168.63.129.16": false, "::ffff:168.63.129.16": false, "168.63.129.17": true,
 		"::1": false, "fd00:ec2::254": false, "::ffff:192.168.0.1": false, "64:ff9b::a00:1": false,
 	} {
 		if got := isPublic(netip.MustParseAddr(address)); got != want {
