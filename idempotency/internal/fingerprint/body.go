@@ -11,6 +11,7 @@ import (
 	"mime/multipart"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/retryproof/retryproof/internal/httpx"
@@ -90,12 +91,8 @@ func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retrytype
 		}
 	}
 
-	if form, err := parseForm(media, params["boundary"], plain); err == nil {
-		for _, name := range ignore {
-			form.Del(name)
-			form.Del(url.Values{name: {""}}.Encode()) // as a multipart field
-		}
-		fields = append(fields, digestField("form", []byte(form.Encode())).Only(asForm))
+	if form, err := canonicalForm(media, params["boundary"], plain, ignore); err == nil {
+		fields = append(fields, digestField("form", []byte(form)).Only(asForm))
 	}
 	return fields, nil
 }
@@ -112,12 +109,51 @@ func digestField(name string, text []byte) retrytype.Field {
 // their size suggests.
 const maxParts = 1000
 
-// parseForm parses a URL-encoded or multipart form. A multipart field is keyed by its name and file
-// name, and its value is the SHA-256 of its content.
-func parseForm(media, boundary string, body []byte) (url.Values, error) {
+// maxPairs is the same limit for a URL-encoded form, and is that of [url.ParseQuery].
+const maxPairs = 10000
+
+// canonicalForm returns one text for all encodings of a URL-encoded or multipart form, without the
+// fields in ignore.
+func canonicalForm(media, boundary string, body []byte, ignore []string) (string, error) {
 	if media == "application/x-www-form-urlencoded" {
-		return url.ParseQuery(string(body))
+		return canonicalPairs(string(body), ignore)
 	}
+
+	form, err := parseMultipart(media, boundary, body)
+	if err != nil {
+		return "", err
+	}
+	for _, name := range ignore {
+		form.Del(name)
+		form.Del(url.Values{name: {""}}.Encode())
+	}
+	return form.Encode(), nil
+}
+
+// canonicalPairs is canonicalForm for a URL-encoded form. As in a query, a pair that cannot be parsed is
+// kept verbatim, unless it is ignored.
+func canonicalPairs(body string, ignore []string) (string, error) {
+	if strings.Count(body, "&") >= maxPairs {
+		return "", errors.New("the form has too many fields")
+	}
+
+	pairs := slices.DeleteFunc(strings.Split(body, "&"), func(pair string) bool {
+		escaped, _, _ := strings.Cut(pair, "=")
+		name, err := url.QueryUnescape(escaped)
+		return err == nil && slices.Contains(ignore, name)
+	})
+	body = strings.Join(pairs, "&")
+
+	// Stored fingerprints have the order of Encode, which differs from a query's if a name is escaped.
+	if form, err := url.ParseQuery(body); err == nil {
+		return form.Encode(), nil
+	}
+	return normalizeQuery(body), nil
+}
+
+// parseMultipart parses a multipart form. A field is keyed by its name and file name, and its value is
+// the SHA-256 of its content.
+func parseMultipart(media, boundary string, body []byte) (url.Values, error) {
 	if !strings.HasPrefix(media, "multipart/") || boundary == "" {
 		return nil, errors.New("the body is not a URL-encoded or multipart form")
 	}
