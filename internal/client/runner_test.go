@@ -287,3 +287,32 @@ func TestDo_OvertakenClaimIsNotLeftInDoubt(t *testing.T) {
 	m.WantError(do(), retrytype.Unknown, retrytype.CodeUnknown)
 	m.After(time.Second, 2, retrytype.StateSucceeded)
 }
+
+func TestDo_ReplyThatIsTooLargeDoesNotAdviseARetry(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		reply  string
+		fault  error
+		advise bool
+	}{
+		"for the library":  {reply: strings.Repeat("x", 16<<20)},
+		"for the database": {fault: store.TooLarge("the row is too large")},
+		"an outage":        {fault: store.Unavailable(apptest.ErrBoom), advise: true},
+	} {
+		a := apptest.NewApp(t)
+		op, err := retryproof.Define(a.Client, "export", retryproof.Operation[store.DB, int, string, string]{
+			Repeat: retryproof.Never(),
+			Call: func(context.Context, string, int) (string, error) {
+				if test.fault != nil {
+					a.Database.On("transition", func(func() error) error { return test.fault })
+				}
+				return test.reply, nil
+			},
+		})
+		a.Must(err)
+
+		_, err = op.Do(t.Context(), apptest.Scope, 1)
+		a.WantError(err, retrytype.Unknown, retrytype.CodeUnknown)
+		apptest.Equal(t, name, strings.Contains(err.Error(), "retry with the same key"), test.advise)
+	}
+}
