@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
@@ -117,6 +118,33 @@ func TestResolve_SuccessNeedsForceIfProviderContradictsItself(t *testing.T) {
 	success.Force = true
 	u.Must(u.Op.Resolve(t.Context(), u.ID, success))
 	u.WantBalance("ann", 10)
+}
+
+func TestResolve_RepeatIsComparedWithTheLatestResolution(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t))
+	m.Send = func() error { return apptest.ErrBoom }
+	failAs := func(code string) error {
+		return m.Op.Resolve(t.Context(), m.Op.ID(apptest.Scope), retryproof.Resolution[string]{
+			State:   retrytype.StateFailed,
+			Failure: &retryproof.Failure{Code: code},
+			Actor:   "olga",
+			Reason:  "checked",
+		})
+	}
+
+	m.Must(m.Start("ann"))
+	m.After(0, 1, retrytype.StateUnknown)
+	m.Clock.Advance(time.Hour)
+	m.Must(failAs("bounced"))
+
+	m.Submit(admin.CallAgain, admin.Done)
+	m.After(time.Minute, 2, retrytype.StateUnknown)
+	m.Clock.Advance(time.Hour)
+	m.Must(failAs("blocked"))
+
+	m.Must(failAs("blocked"))
+	m.WantError(failAs("bounced"), retrytype.NotDone, retrytype.CodeStateChanged)
 }
 
 func TestResolve_ForceReplacesSavedReply(t *testing.T) {

@@ -71,6 +71,17 @@ func (s *shop[T]) readOnlyUndoesItsOwnWrite(t *testing.T) {
 	}
 }
 
+// readOnlyUndoesItsOwnEvent publishes through a read-only transaction, and runs no statement in it.
+func (s *shop[T]) readOnlyUndoesItsOwnEvent(t *testing.T) {
+	Must(t, s.Run(t, func(ctx context.Context, tx Tx) error {
+		Must(t, Publish(ctx, tx, 1))
+		writing, err := s.BeginReadOnly(ctx)
+		Must(t, err, Publish(ctx, writing, 2), s.Exec(ctx, "SELECT 1"))
+		return writing.Rollback(ctx)
+	}))
+	s.Want(t, "[]", "[1]")
+}
+
 // readOnlyWithMixedWrites has a write to undo, and a later one to keep. No savepoint can do both.
 func (s *shop[T]) readOnlyWithMixedWrites(t *testing.T) {
 	err := s.Run(t, func(ctx context.Context, tx Tx) error {
