@@ -122,7 +122,7 @@ func TestResolve_SuccessNeedsForceIfProviderContradictsItself(t *testing.T) {
 
 func TestResolve_RepeatIsComparedWithTheLatestResolution(t *testing.T) {
 	t.Parallel()
-	m := apptest.NewMailer(apptest.NewApp(t))
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Abort = nil }) // so it can be called again
 	m.Send = func() error { return apptest.ErrBoom }
 	failAs := func(code string) error {
 		return m.Op.Resolve(t.Context(), m.Op.ID(apptest.Scope), retryproof.Resolution[string]{

@@ -304,7 +304,7 @@ func TestDo_ReplyThatIsTooLargeDoesNotAdviseARetry(t *testing.T) {
 			Repeat: retryproof.Never(),
 			Call: func(context.Context, string, int) (string, error) {
 				if test.fault != nil {
-					a.Database.On("transition", func(func() error) error { return test.fault })
+					a.Database.On("operation.transition", func(func() error) error { return test.fault })
 				}
 				return test.reply, nil
 			},
