@@ -22,7 +22,7 @@ type ending struct {
 	id       string
 	leaseEnd time.Time // identifies the attempt
 	at       time.Time
-	cause    error // nil if the message was acknowledged
+	cause    error // nil if the message was acknowledged, or is no longer this process's
 }
 
 // apply records the end of the attempt e in the message's failure row f, if f still shows that attempt
