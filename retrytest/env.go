@@ -93,7 +93,7 @@ func (e *environment) attach(service *control.Service, tasks func() []extend.Tas
 	service.Manifest.Off = true
 	service.Recorder = e.recorder
 	service.TopicQueue = func(name string) queue.Queue { return e.topics.open(name) }
-	service.NoWaiting = true
+	service.NoWaiting, service.FullBatches = true, true
 	tasks() // from here on, the client starts no background work by itself
 }
 
@@ -113,6 +113,8 @@ func (e *Env[Tx]) Now() time.Time { return e.env.clock.Now() }
 // Drain runs all work that is due, and the work that this causes, until none is left: jobs,
 // operations, sagas, subscribers and schedules. An attempt that fails does not fail the test; see
 // [Env.Errors]. Its retry is due later, and needs [Env.Advance].
+//
+// A handler of SubscribeBatch gets the waiting messages together, up to its BatchSize.
 func (e *Env[Tx]) Drain() {
 	e.env.t.Helper()
 	e.env.drain("")
