@@ -296,3 +296,27 @@ func TestSource_StopsAtDeletedEventsUntilThePositionIsCleared(t *testing.T) {
 		c.runTo(5, 6)
 	})
 }
+
+func TestSource_PassesTheMarkersOfTransactions(t *testing.T) {
+	t.Parallel()
+	onEachBroker(t, func(c *counter) {
+		client := c.producer(kgo.TransactionalID(c.topic))
+		transact := func(end kgo.TransactionEndTry) {
+			must(c.T, client.BeginTransaction())
+			c.produce(client, 2)
+			must(c.T, client.EndTransaction(c.Context(), end))
+		}
+
+		// Each transaction takes three offsets. The aborted one gives the job no event to checkpoint.
+		transact(kgo.TryCommit)
+		c.restart()
+		c.runTo(2, 3)
+		transact(kgo.TryAbort)
+		c.runTo(2, 6)
+
+		c.deleteBefore(6)
+		transact(kgo.TryCommit)
+		c.restart()
+		c.runTo(4, 9)
+	})
+}
