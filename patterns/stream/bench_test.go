@@ -20,9 +20,9 @@ func (e *endless) Read(_ context.Context, limit int) ([]event, stream.Position, 
 	out := make([]event, limit)
 	for i := range out {
 		out[i] = event{
-			"pay_" + strconv.Itoa(e.n),
-			now.Add(time.Duration(e.n) * 7 * time.Millisecond),
-			sale{Merchant: strconv.Itoa(e.n % 1000), Amount: 1},
+			ID:   "pay_" + strconv.Itoa(e.n),
+			At:   now.Add(time.Duration(e.n) * 7 * time.Millisecond),
+			Data: sale{Merchant: strconv.Itoa(e.n % 1000), Amount: 1},
 		}
 		e.n++
 	}

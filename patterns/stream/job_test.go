@@ -123,7 +123,7 @@ func (w *fixture) start() {
 
 // sold appends an event with the current time.
 func (w *fixture) sold(id, merchant string, amount int64) {
-	w.log.events = append(w.log.events, event{id, w.clock.Now(), sale{Merchant: merchant, Amount: amount}})
+	w.log.events = append(w.log.events, event{ID: id, At: w.clock.Now(), Data: sale{Merchant: merchant, Amount: amount}})
 }
 
 // run calls RunOnce every 100 ms for the duration d.
@@ -176,7 +176,7 @@ func TestJob_RestoreRollsBackOldProgramResults(t *testing.T) {
 	w.sold("opening", "m1", 12_000)
 	w.run(time.Second) // the first step also checkpoints
 	w.sold("pay_7", "m1", 3000)
-	w.log.events = append(w.log.events, event{"pay_8", w.clock.Now(), sale{"m2", 500, "declined"}})
+	w.log.events = append(w.log.events, event{ID: "pay_8", At: w.clock.Now(), Data: sale{"m2", 500, "declined"}})
 	w.run(time.Second)
 	w.want("m1 2026-12-22 USD 15000 2", "m2 2026-12-22 USD 500 1")
 	w.program = program
@@ -189,7 +189,7 @@ func TestJob_LateEventMarksRecount(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	w.sold("e1", "m1", 1)
-	early, edge := w.log.events[0], event{"edge", now.Add(time.Microsecond), sale{Merchant: "m1", Amount: 10}}
+	early, edge := w.log.events[0], event{ID: "edge", At: now.Add(time.Microsecond), Data: sale{Merchant: "m1", Amount: 10}}
 	w.clock.Advance(2 * time.Hour)
 	w.sold("e2", "m1", 2)
 	w.run(10 * time.Second)
@@ -303,7 +303,7 @@ func TestJob_ReusedIDMarksRecount(t *testing.T) {
 func TestJob_FutureEventDoesNotAdvanceWatermark(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	w.log.events = append(w.log.events, event{"e0", now.Add(24 * time.Hour), sale{Merchant: "m1", Amount: 1}})
+	w.log.events = append(w.log.events, event{ID: "e0", At: now.Add(24 * time.Hour), Data: sale{Merchant: "m1", Amount: 1}})
 	w.run(10 * time.Second)
 	w.sold("e1", "m1", 2)
 	w.restart()
@@ -316,7 +316,7 @@ func TestJob_DeadLettersAndRedrivesEvents(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	w.sold("e1", "m1", 1)
-	w.log.events = append(w.log.events, event{"new", w.clock.Now(), sale{"m1", 10, "tip"}}, event{"new", w.clock.Now(), sale{"m1", 10, "tip"}})
+	w.log.events = append(w.log.events, event{ID: "new", At: w.clock.Now(), Data: sale{"m1", 10, "tip"}}, event{ID: "new", At: w.clock.Now(), Data: sale{"m1", 10, "tip"}})
 	w.sold("e2", "m1", 2)
 	w.run(10 * time.Second)
 	w.want("m1 2026-12-22 USD 3 2")
@@ -351,7 +351,7 @@ func TestJob_RedrivesInBatches(t *testing.T) {
 	w.db = writeLimitDB{w.db}
 	w.restart()
 	for i := range 150 {
-		w.log.events = append(w.log.events, event{fmt.Sprint("e", i), w.clock.Now(), sale{"m1", 1, "tip"}})
+		w.log.events = append(w.log.events, event{ID: fmt.Sprint("e", i), At: w.clock.Now(), Data: sale{"m1", 1, "tip"}})
 		if i%50 == 49 {
 			w.run(3 * time.Second)
 		}

@@ -1,0 +1,73 @@
+package stream_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/patterns/stream"
+)
+
+func TestJob_AnUndecodedEventStaysOneDeadLetter(t *testing.T) {
+	t.Parallel()
+	valid := sale{Merchant: "m1", Amount: 100}
+	for name, test := range map[string]struct {
+		event        event
+		reason, data string
+	}{
+		// A retry must not decode Raw, although it is the JSON of a valid event.
+		"an error": {event{ID: "e2", Err: errors.New("bad date"), Raw: []byte(`{"Merchant":"m1"}`)}, "bad date", "m1"},
+		"no ID":    {event{At: now, Data: valid}, "no ID", "m1"},
+		"empty":    {event{}, "no ID", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newFixture(t)
+			w.log.events = append(w.log.events, test.event, test.event)
+			w.sold("e1", "m1", 1)
+
+			for range 2 {
+				w.restart()
+				w.run(3 * time.Second)
+				w.want("m1 2026-12-22 USD 1 1")
+				w.wantLetters(1)
+			}
+			w.wantObserved(stream.ObservedDeadLetter, 2)
+			letter := w.letters()[0]
+			if !strings.Contains(letter["reason"], test.reason) || !strings.Contains(letter["data"], test.data) {
+				t.Errorf("got %q, want the reason %q and the data %q", letter, test.reason, test.data)
+			}
+
+			w.sold("e2", "m1", 2) // the corrected event
+			w.run(3 * time.Second)
+			w.want("m1 2026-12-22 USD 3 2")
+		})
+	}
+}
+
+func TestJob_UndecodedEventsWithOneIDKeepTheirLetters(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.log.events = []event{
+		{ID: "e1", At: now, Data: sale{Kind: "tip"}},
+		{ID: "e1", Err: errors.New("cut off"), Raw: []byte("{")},
+		{ID: "e1", Err: errors.New("cut off"), Raw: []byte("[")},
+	}
+	w.run(3 * time.Second)
+	w.wantLetters(3)
+}
+
+func TestJob_AHeartbeatAdvancesTheWatermark(t *testing.T) {
+	t.Parallel()
+	for _, heartbeat := range []event{{At: now}, {ID: "e1", At: now, Err: stream.ErrIgnored}} {
+		w := newFixture(t)
+		w.log.events = append(w.log.events, heartbeat)
+		w.run(3 * time.Second)
+
+		w.wantLetters(0)
+		if last, err := stream.Last(t.Context(), w.db, "totals"); err != nil || !last.Watermark.Equal(now) {
+			t.Errorf("got the watermark %v, %v, want %v", last.Watermark, err, now)
+		}
+	}
+}
