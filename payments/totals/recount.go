@@ -344,7 +344,7 @@ func (j *Job) Recount(ctx context.Context, day string) (result Result, err error
 	// Dates in this format sort chronologically.
 	ended := day <= j.clock.Now().Add(-dayEnds).Format(time.DateOnly)
 
-	// The stream job accepts corrections only to totals that a checkpoint includes.
+	// A checkpoint writes the totals that are compared below, and removes their postings from the feed.
 	if err := j.stream.Save(ctx); err != nil {
 		return result, err
 	}
