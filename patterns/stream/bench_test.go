@@ -2,6 +2,7 @@ package stream_test
 
 import (
 	"context"
+	"runtime"
 	"strconv"
 	"testing"
 	"time"
@@ -44,4 +45,47 @@ func BenchmarkEvents(b *testing.B) {
 		}
 		n += did
 	}
+}
+
+// BenchmarkRestart loads the IDs of a full horizon, about a million.
+func BenchmarkRestart(b *testing.B) {
+	const ids = 1_000_000
+	db, source, config := memory.New(), &endless{}, stream.Config{SingleProcess: true}
+	start := func() *stream.Job[total, sale] {
+		job, err := stream.New(db, source, program, config)
+		if err == nil {
+			_, err = job.RunOnce(b.Context())
+		}
+		if err != nil {
+			b.Fatal(err)
+		}
+		return job
+	}
+
+	first := start()
+	for source.n < ids {
+		if _, err := first.RunOnce(b.Context()); err != nil {
+			b.Fatal(err)
+		}
+	}
+	if err := first.Close(b.Context()); err != nil {
+		b.Fatal(err)
+	}
+
+	var job *stream.Job[total, sale]
+	for b.Loop() {
+		job = start()
+	}
+
+	with := heapBytes()
+	runtime.KeepAlive(job)
+	b.ReportMetric(float64(with-heapBytes())/ids, "bytes/ID")
+	runtime.KeepAlive(db)
+}
+
+func heapBytes() int64 {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
 }
