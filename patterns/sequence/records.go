@@ -45,7 +45,8 @@ func In(db store.DB) Records {
 }
 
 // Apply stores w, in one transaction, unless w.Subject already has a write with the same or a
-// higher version.
+// higher version from the same device. Make your own write only if the status is [Applied], and in
+// the same transaction; see [In].
 func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	if r.errNoTable != nil {
 		return Result{}, r.errNoTable

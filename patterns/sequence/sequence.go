@@ -3,11 +3,15 @@
 // each subject (the object being changed). Writes that set absolute state are already idempotent;
 // this package adds ordering.
 //
+// Make the application's own write in the transaction of [Records.Apply], and only if the status is
+// [Applied]. For a whole program, see
+// https://github.com/retryproof/retryproof/blob/main/docs/library/versioned-writes.md.
+//
 // Guarantees:
 //   - A write is applied, by compare-and-set, only if its number, called its version, is higher
 //     than the subject's mark.
-//   - A duplicate of the latest write gets its stored result, and an older write gets the current
-//     state. Neither changes anything.
+//   - A duplicate of a device's latest write to a subject, or an older write, changes nothing. Both
+//     get that latest write, which another device may have overwritten in the application's table.
 //   - Reusing the latest version with different content is rejected.
 //   - Marks never expire. An app that lost its local records can get its last accepted action from
 //     [Records.Last] or, if that action later failed, earlier ones from [Records.Recent].
@@ -114,8 +118,8 @@ const (
 // Result is the outcome of [Records.Apply].
 type Result struct {
 	Status Status
-	// Mark is the latest write to the object named by Write.Subject: the one just applied, or the one
-	// that was already stored.
+	// Mark is this device's latest write to the object named by Write.Subject: the one just applied, or
+	// the one that was already stored.
 	Mark Mark
 }
 
