@@ -96,6 +96,7 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{serve("--deadline", "-1s"), `--deadline="-1s"`},
 		{serve("--response-ttl", "3y"), "24h or 30d"},
 		{serve("--response-ttl=1s"), "--response-ttl"},
+		{serve("--push-timeout=1ms"), "--push-timeout"},
 		{[]string{"serve", "--listen", "0.0.0.0:0"}, "--tokens FILE"},
 		{[]string{"serve", "--listen", "[::]:0"}, "--tokens FILE"},
 		{[]string{"serve", "--listen", "8080"}, "host:port"},

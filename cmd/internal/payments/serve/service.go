@@ -84,6 +84,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		Deadline:    c.Deadline,
 		Margin:      c.Margin,
 		ResponseTTL: c.ResponseTTL,
+		PushTimeout: c.PushTimeout,
 		Workers:     c.Workers,
 		Relays:      c.Relays,
 		MaxBacklog:  c.MaxBacklog,
