@@ -235,4 +235,59 @@ func TestMoved_RunsDueWorkUnlessARestoreWasRecorded(t *testing.T) {
 	}
 }
 
+func TestDump_HoldsScheduledPayoutsUntilItIsExplained(t *testing.T) {
+	t.Parallel()
+	production := newPayer(t, testservice.FreshPostgres(t), "shop", time.Now().Add(-2*time.Hour))
+	for _, key := range []retrytype.Key{"a", "b", "c", "d", "e"} {
+		production.order(key, retryproof.At(time.Now().Add(-time.Minute)))
+	}
+	production.work("")
+	production.want(0, 5)
+	address := testservice.FreshPostgres(t)
+	production.dumpTo(address)
+
+	// Staging starts an hour before the payouts are due, and gets one of its own for the same time.
+	staging := newPayer(t, address, "shop", time.Now().Add(-time.Hour))
+	staging.work("")
+	staging.order("new", retryproof.At(time.Now().Add(-time.Minute)))
+	staging.clock.Advance(time.Hour)
+	staging.work("")
+	staging.want(1, 1)
+	staging.admin(0, `"held": 5`, "status --format json")
+
+	staging.admin(1, "reloaded", "nothing-lost switchover"+auditFlags)
+	staging.admin(0, "done", "moved upgrade"+auditFlags)
+	staging.work("")
+	staging.want(6, 1)
+}
+
+func TestRestored_LetsTheScheduledWorkOfEachServiceRun(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"postgres", "mysql"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			fresh, services := freshDatabases[kind], []string{"shop", "billing"}
+			original, tool := fresh(t), &libraryUser{t: t, url: fresh(t)}
+
+			var old *payer
+			for _, service := range services {
+				old = newPayer(t, original, service, time.Now().Add(-time.Hour))
+				old.order("tomorrow", retryproof.At(time.Now().Add(24*time.Hour)))
+			}
+			old.dumpTo(tool.url)
+			for _, service := range services {
+				tool.admin(0, "done", "restored monday --service "+service+auditFlags)
+			}
+
+			for _, service := range services {
+				p := newPayer(t, tool.url, service, time.Now().Add(time.Hour))
+				p.work("")
+				p.clock.Advance(24 * time.Hour)
+				p.work("")
+				p.want(1, 1)
+			}
+		})
+	}
+}
+
 func errOf[T any](_ T, err error) error { return err }

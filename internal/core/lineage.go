@@ -51,10 +51,23 @@ func RecordCopy(ctx context.Context, db any, detach func() error) error {
 	return detach()
 }
 
+// sealedAfterLoad is a driver that rejects all writes after a dump has been loaded, until an operator has
+// stated what the database is.
+type sealedAfterLoad interface {
+	RecordRestore(context.Context) error
+}
+
+// AwaitsOperatorAfterLoad reports whether the driver of db takes no write after the load of a dump until
+// [RecordRestore] or [RecordCopy] is called.
+func AwaitsOperatorAfterLoad(db any) bool {
+	_, ok := As[sealedAfterLoad](db)
+	return ok
+}
+
 // RecordRestore tells the driver of db that a restore is complete. Only the drivers that cannot detect
 // this themselves have a method RecordRestore. For the others, it does nothing.
 func RecordRestore(ctx context.Context, db any) error {
-	if db, ok := As[interface{ RecordRestore(context.Context) error }](db); ok {
+	if db, ok := As[sealedAfterLoad](db); ok {
 		return db.RecordRestore(ctx)
 	}
 	return nil

@@ -24,6 +24,8 @@ func (p *process) checkInvariants(before, after State) {
 		5: !after.restoredAt.Before(before.restoredAt) || ruledOut && before.status != lossRuledOut,
 		6: !wasCertain || !ruledOut,
 		7: after.beats >= before.beats,
+		8: !after.reloadedAt.Before(before.reloadedAt) || after.reloadedAt.IsZero() && (ruledOut || after.status == lossReported),
+		9: !after.restoredAt.Before(after.reloadedAt),
 	} {
 		if i > 0 && !holds {
 			p.Fatalf("invariant %d is broken by the update from\n%+v to\n%+v", i, before, after)
@@ -66,6 +68,7 @@ func TestState_KeepsItsInvariantsInAnyOrderOfEvents(t *testing.T) {
 			func() { _ = p.Checked(ctx) },
 			func() { p.recordStop(ctx) },
 			func() { _ = p.MarkRestored(ctx) },
+			func() { _ = p.MarkLost(ctx) },
 			func() { _ = p.FoundLost(ctx, earlier()) },
 			func() { _ = p.Prove(ctx, "op_1", earlier()) },
 			func() { _, _ = p.RuleOutLoss(ctx, p.clock.Now(), false) },
