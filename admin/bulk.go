@@ -119,7 +119,7 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 			return err
 		}
 		v.LossProven = loss.Certain()
-		v.Reloaded = loss.Reloaded()
+		v.Reloaded = loss.Reloaded() || loss.MayBeCopy()
 	}
 	if !v.MayChange() {
 		return nil
