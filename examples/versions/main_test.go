@@ -21,7 +21,7 @@ func TestSave_OrdersTheWritesOfEachDevice(t *testing.T) {
 	ctx := t.Context()
 	db, err := sqlite.Open(ctx, sqlite.Config{Path: ":memory:", Tables: sequence.Tables(), Migrate: true})
 	check(err)
-	defer db.Close()
+	defer func() { check(db.Close()) }()
 	_, err = db.Pool().ExecContext(ctx, `CREATE TABLE themes (owner TEXT PRIMARY KEY, theme TEXT NOT NULL CHECK (theme <> 'bad'))`)
 	check(err)
 
