@@ -121,7 +121,7 @@ func BenchmarkBatches(b *testing.B) {
 			if via == viaKafka && os.Getenv("RETRYPROOF_TEST_KAFKA") == "" {
 				b.Skip("RETRYPROOF_TEST_KAFKA is not set")
 			}
-			measure(b, eventWorkload(via, retryproofPipeline, true, throughput(1000)), "events/s")
+			measure(b, eventWorkload(via, sharedPipeline, true, throughput(1000)), "events/s")
 		})
 	}
 }
