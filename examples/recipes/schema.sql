@@ -49,3 +49,6 @@ CREATE INDEX turns_order ON turns (account, position);
 
 -- approval.go
 CREATE TABLE approvals (request text PRIMARY KEY, approver text NOT NULL);
+
+-- spend.go
+CREATE TABLE spend (account text PRIMARY KEY, cents bigint NOT NULL);
