@@ -3,7 +3,6 @@ package core
 import (
 	"context"
 	"encoding/binary"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -53,7 +52,16 @@ func EncodeHeaders(headers map[string]string) (data []byte) {
 	if len(headers) == 0 {
 		return nil
 	}
-	for _, name := range slices.Sorted(maps.Keys(headers)) {
+
+	names, size := make([]string, 0, 8), 0
+	for name, value := range headers { // order: the names are sorted below
+		names = append(names, name)
+		size += len(name) + len(value) + 2
+	}
+	slices.Sort(names)
+
+	data = make([]byte, 0, size)
+	for _, name := range names {
 		for _, text := range []string{name, headers[name]} {
 			data = append(binary.AppendUvarint(data, uint64(len(text))), text...)
 		}
