@@ -96,6 +96,8 @@ func TestTopics_RemovedTopicIsReportedUntilItsEventsAreCanceled(t *testing.T) {
 	s := openShop(t, old.db.Store)
 	must(s.client.Topic("audit-log", audit))
 	s.clock.Advance(10 * time.Minute)
+	s.step("manifest")
+	s.clock.Advance(time.Minute) // a process that defines the topic would have renewed its mark by now
 	for _, task := range []string{"manifest", "prune", "relay", "relay:audit-log"} {
 		s.step(task)
 	}

@@ -53,3 +53,35 @@ func TestDefineJob_RequiresAFunctionUnlessStartOnly(t *testing.T) {
 	_, err := retryproof.DefineJob[store.DB, string](a.Client, "report", nil)
 	a.WantInvalid(err, "StartOnly")
 }
+
+func TestStartOnly_WorkerThatHasNotRenewedYetIsNotReported(t *testing.T) {
+	t.Parallel()
+	for name, loseTheWorkersMark := range map[string]func(web, worker *apptest.App){
+		"restore": func(web, worker *apptest.App) {
+			rewind := web.Snapshot()
+			apptest.Idle(15*time.Minute, worker, web)
+			rewind()
+			worker.Database.Store = web.Database.Store
+			web.Clock.Advance(time.Minute)
+		},
+		"outage": func(web, _ *apptest.App) { web.Clock.Advance(15 * time.Minute) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			web := apptest.NewApp(t)
+			worker := web.Replica()
+			mailer := apptest.NewMailer(web, func(op *apptest.MailOperation) { op.Recovery.StartOnly = true })
+			apptest.NewMailer(worker)
+			web.Must(mailer.Start("ann", retryproof.At(apptest.Epoch.Add(24*time.Hour))))
+			apptest.Idle(3*time.Minute, worker, web)
+
+			loseTheWorkersMark(web, worker)
+			web.Drain()
+			apptest.Idle(3*time.Minute, worker, web)
+			apptest.Equal(t, "conflicts", web.Stats().Conflicts, 0)
+
+			apptest.Idle(15*time.Minute, web)
+			apptest.Equal(t, "conflicts once the worker has stopped", web.Stats().Conflicts, 1)
+		})
+	}
+}
