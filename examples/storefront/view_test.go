@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -221,5 +222,34 @@ func TestRefund_ReadsAnInputWithoutItsOrder(t *testing.T) {
 	must(t, json.Unmarshal([]byte(`"pi_1"`), &in))
 	if in != (refundRequest{IntentID: "pi_1"}) {
 		t.Errorf("got %+v, want only the PaymentIntent", in)
+	}
+}
+
+// Only the webhook can reveal a charge whose reply was lost, until the search shows it 50 minutes later.
+func TestFakeStripe_AnnouncesADirectCharge(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	webhooks := make(chan *http.Request, 1)
+	endpoint := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // the shop rejects an incomplete one
+		webhook := post("/webhooks/stripe", string(body))
+		webhook.Header = r.Header.Clone()
+		webhooks <- webhook
+	}))
+	t.Cleanup(endpoint.Close)
+	f.stripe = fakestripe.New("https://stripe.example", endpoint.URL)
+	f.stripe.SetClock(f.Now)
+	f.network.server.Config.Handler = f.stripe
+
+	order := f.placeOrder()
+	f.network.losesReplies = true
+	f.send(cardRequest(order, fakestripe.Card), retrytype.CodeUnknown)
+	f.send(cancelRequest(order), success)
+	f.network.losesReplies = false
+
+	f.send(<-webhooks, success)
+	f.Advance(time.Minute)
+	if !f.stripe.Intents()[0].Refunded {
+		t.Error("the charge has not been refunded after a minute")
 	}
 }

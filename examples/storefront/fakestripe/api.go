@@ -125,6 +125,7 @@ func (s *Server) createIntent(r *http.Request) reply {
 	intent := s.newIntent(number(r, "amount"), nested(r, "metadata"))
 	intent.ReturnURL = r.Form.Get("return_url")
 	intent.confirm(method)
+	go s.deliver(intent.ID)
 
 	body := s.intentObject(intent, expands(r, "latest_charge"))
 	if method == DeclinedCard {

@@ -83,8 +83,8 @@ type refund struct {
 	Failed   bool
 }
 
-// New returns a fake that browsers reach at url. After a payment on one of its pages, it sends one
-// webhook to webhookURL. A test delivers webhooks itself; see [Server.Webhook].
+// New returns a fake that browsers reach at url. After a direct charge or a payment on one of its
+// pages, it sends one webhook to webhookURL. A test passes only a path, and delivers [Server.Webhook] itself.
 func New(url, webhookURL string) *Server {
 	s := &Server{
 		url:        url,
