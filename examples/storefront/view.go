@@ -3,18 +3,20 @@ package main
 import (
 	"errors"
 	"net/http"
+	"slices"
 )
 
 // orderView is an order as its buyer sees it.
 type orderView struct {
 	order
 	Failure       failure        `json:"failure,omitempty"`
-	OpenPayments  int            `json:"open_payments"` // any of them may have been paid by now
-	TooMany       bool           `json:"too_many"`      // the buyer can start no further payment
+	OpenPayments  int            `json:"open_payments"`  // any of them may have been paid by now
+	TooMany       bool           `json:"too_many"`       // the buyer can start no further payment
+	LinkSubmitted bool           `json:"link_submitted"` // its payment may need a further step, as with a voucher
 	ExtraPayments []extraPayment `json:"extra_payments"`
 }
 
-// extraPayment is a payment that came after its order was paid or closed.
+// extraPayment is a payment that the shop learned of after its order was paid or closed.
 type extraPayment struct {
 	ID     string `json:"id"`
 	Refund string `json:"refund"` // pending, done or failed
@@ -37,6 +39,7 @@ func (s *shop) showOrder(w http.ResponseWriter, r *http.Request) error {
 		Failure:       o.Failure,
 		OpenPayments:  len(o.Unfinished),
 		TooMany:       errors.Is(linkErr, errTooMany),
+		LinkSubmitted: slices.ContainsFunc(o.Unfinished, func(p payment) bool { return isLink(p.ID) && p.Status == processing }),
 		ExtraPayments: extras,
 	}
 	if o.State == orderOpen && o.busy() {

@@ -253,3 +253,20 @@ func TestFakeStripe_AnnouncesADirectCharge(t *testing.T) {
 		t.Error("the charge has not been refunded after a minute")
 	}
 }
+
+func TestOrder_OnlyALinkMayNeedAFurtherStep(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	byLink, byCard := f.placeOrder(), f.placeOrder()
+	f.webhook(f.pay(f.link(byLink), fakestripe.UnverifiedBank))
+
+	f.link(byCard) // which the buyer abandons
+	f.stripe.FailNext(fakestripe.WithoutEffect)
+	f.send(cardRequest(byCard, fakestripe.Card), retrytype.CodeUnknown)
+
+	for order, want := range map[string]bool{byLink: true, byCard: false} {
+		if got := f.view(order); got.State != orderProcessing || got.LinkSubmitted != want {
+			t.Errorf("got %s with LinkSubmitted %t, want processing with %t", got.State, got.LinkSubmitted, want)
+		}
+	}
+}

@@ -4,7 +4,9 @@ package browser
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -25,11 +27,11 @@ func (p *tab) address() string {
 	return address
 }
 
-// awaitOrder waits for the storefront to show an order's state, and notes that contain some words.
+// awaitOrder waits for the storefront to show an order's state, and a message that contains some words.
 func (p *tab) awaitOrder(state, words string) {
 	p.t.Helper()
 	p.await(fmt.Sprintf(`document.getElementById('state').dataset.state === %q &&
-		document.getElementById('notes').innerText.includes(%q)`, state, words))
+		document.getElementById('state').innerText.includes(%q)`, state, words))
 }
 
 // visit is like chromedp.Navigate, and leaves the page as a link would.
@@ -100,7 +102,8 @@ func storefrontShowsRefunds(t *testing.T, program string) {
 	p.press("#dispute")
 	p.follow("#approve")
 	p.awaitOrder("canceled", "refund has failed")
-	p.awaitOrder("canceled", "arrived after the order was canceled")
+	p.awaitOrder("canceled", "a payment of $12.00")
+	p.assert(`!/after|before/.test(document.querySelector('main').innerText)`)
 	p.onPhone("storefront-refund-failed")
 	p.docsScreenshot("storefront", 560, 390, chromedp.CaptureScreenshot())
 }
@@ -115,7 +118,7 @@ func storefrontShowsDeclines(t *testing.T, program string) {
 	p.newOrder()
 	p.follow("#link")
 	p.follow("#decline")
-	p.awaitOrder("open", "declined")
+	p.awaitOrder("open", "try another card")
 	p.onPhone("storefront-declined")
 
 	p.newOrder()
@@ -144,10 +147,10 @@ func storefrontSurvivesBadPolls(t *testing.T, program string) {
 	p.awaitOrder("open", "")
 
 	p.run(`window.fetch = () => Promise.reject(new TypeError('Failed to fetch'))`)
-	p.await(`document.getElementById('outdated').innerText.includes('cannot be reached')`)
+	p.awaitOrder("open", "cannot be reached")
 	p.onPhone("storefront-offline")
 	p.run(`window.fetch = working`)
-	p.await(`document.getElementById('outdated').innerText === ''`)
+	p.awaitOrder("open", "No payment")
 
 	// One poll is held back until the order has been canceled.
 	p.run(`window.fetch = async (path, options) => {
@@ -206,7 +209,7 @@ func storefrontDoubtsAnEarlierDecline(t *testing.T, program string) {
 	p.run(`await fetch(location.href, {method: 'POST', body: new URLSearchParams('approve=yes&no-webhook=on'), redirect: 'manual'})`)
 	p = openTab(t, order, onLoad(`const working = fetch.bind(window)
 		window.fetch = (path, options) => path.endsWith('/settle') ? new Promise(() => {}) : working(path, options)`))
-	p.awaitOrder("open", "declined")
+	p.awaitOrder("open", "Checking")
 	p.assert(`!/not charged|another card|not paid/i.test(document.querySelector('main').innerText)`)
 	p.onPhone("storefront-paid-after-decline")
 }
@@ -221,13 +224,13 @@ func storefrontShowsEachClick(t *testing.T, program string) {
 		const down = new Promise((_, reject) => { window.fail = () => reject(new TypeError('Failed to fetch')) })
 		window.fetch = () => down`)
 	p.press("#link")
-	p.assert(`document.getElementById('progress')?.innerText.length > 0`)
+	p.awaitOrder("open", "Opening")
 	p.run(`fail()`)
-	p.await(`problem.innerText && outdated.innerText && !progress.innerText`)
+	p.awaitOrder("open", "not known yet")
 	p.assert(`document.body.innerText.match(/cannot be reached/g).length === 1`)
 	p.onPhone("storefront-click-offline")
 	p.run(`window.fetch = working`)
-	p.await(`!problem.innerText && !outdated.innerText`)
+	p.awaitOrder("open", "safely click again")
 
 	// The order is paid just before Cancel arrives, so the refresh after the click changes the page.
 	p.run(fmt.Sprintf(`const path = '/orders/' + new URL(%q).searchParams.get('order')
@@ -236,32 +239,73 @@ func storefrontShowsEachClick(t *testing.T, program string) {
 		await working(path + '/charge', {method: 'POST', headers, body: '{"card":"pm_card_visa"}'})
 		window.fetch = working
 		document.getElementById('cancel').click()`, order))
-	p.awaitOrder("paid", "")
-	p.await(`problem.innerText.includes('not canceled')`)
+	p.awaitOrder("paid", "not canceled")
 	p.onPhone("storefront-cancel-rejected")
 }
 
-func storefrontShowsEveryState(t *testing.T, program string) {
+func storefrontForgetsAnEarlierDecline(t *testing.T, program string) {
 	p := openTab(t, startStorefront(t, storefrontCommand(t, program)))
-	p.newOrder()
+	p.expectRejections()
+	decline := func() {
+		p.newOrder()
+		p.run(`document.getElementById('card').value = 'pm_card_chargeDeclined'`)
+		p.press("#charge")
+		p.awaitOrder("open", "not charged")
+	}
 
-	// The page polls, so its timers are shortened.
-	p = openTab(t, p.address(), onLoad(`const later = setTimeout
-		window.setTimeout = (step, pause, ...rest) => later(step, Math.min(pause, 1), ...rest)
-		window.fetch = async () => Response.json(window.current ?? {state: 'open', item: 'tea', cents: 1200, extra_payments: []})`))
-	p.run(`let n = 0
-		for (const state of ['open', 'processing', 'paid', 'canceled', 'expired'])
-		for (const failure of [undefined, 'declined', 'not_made'])
-		for (const open_payments of [0, 5])
-		for (const refund of ['open', 'processing'].includes(state) ? [''] : ['', 'pending', 'done', 'failed']) {
-			const item = 'item ' + ++n
-			const extra_payments = refund ? [{id: 'pi_1', refund}] : []
-			window.current = {state, item, cents: 1200, failure, open_payments, too_many: open_payments === 5, extra_payments}
-			while (!document.getElementById('order').textContent.startsWith(item + ',')) await new Promise((resolve) => setTimeout(resolve, 1))
+	// The network is cut once the next payment has reached the shop.
+	decline()
+	p.run(`window.working = fetch.bind(window)
+		window.fetch = async (path, options) => {
+			if (path.endsWith('/charge')) window.charged = await working(path, options)
+			throw new TypeError('Failed to fetch')
+		}
+		document.getElementById('card').value = 'pm_card_visa'`)
+	p.press("#charge")
+	p.await(`window.charged`)
+	p.awaitOrder("open", "not known yet")
+	p.assert(`!/not charged|another card/.test(document.querySelector('main').innerText)`)
+	p.onPhone("storefront-cut-after-decline")
+	p.run(`window.fetch = working`)
+	p.awaitOrder("paid", "")
 
-			const text = document.querySelector('main').innerText
-			const unpaid = state === 'open' && !open_payments && Boolean(failure)
-			const wrong = text.includes('undefined') || text.includes('not charged') !== unpaid || text.includes('been refunded') !== (refund === 'done')
-			if (wrong) throw new Error(JSON.stringify(current) + ' shows ' + text)
-		}`)
+	// The browser restores the page from its cache while the shop is down.
+	decline()
+	p.run(`window.fetch = () => Promise.reject(new TypeError('Failed to fetch'))
+		dispatchEvent(new Event('pagehide'))
+		dispatchEvent(new Event('pageshow'))
+		if (document.querySelector('main').innerText.includes('not charged')) throw new Error('the decline is back')`)
+	p.awaitOrder("", "not known yet")
+}
+
+// storefrontValues returns the values of the constants of one type in orders.go, as a JavaScript array.
+func storefrontValues(t *testing.T, typeName string) string {
+	source, err := os.ReadFile("../../examples/storefront/orders.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var values []string
+	for _, match := range regexp.MustCompile(`(?m)^\t\w+ +`+typeName+` = (".*?")`).FindAllSubmatch(source, -1) {
+		values = append(values, string(match[1]))
+	}
+	if len(values) == 0 {
+		t.Fatalf("orders.go has no constants of the type %s", typeName)
+	}
+	return "[" + strings.Join(values, ",") + "]"
+}
+
+// The states come from the shop's source, so a new one fails until the page has a message for it.
+func storefrontShowsEveryState(t *testing.T, program string) {
+	table, err := os.ReadFile("testdata/storefront_states.js")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// The table drives the page, so the page must not poll.
+	p := openTab(t, startStorefront(t, storefrontCommand(t, program))+"/?order=1", onLoad(`const later = setTimeout
+		window.setTimeout = (step, pause, ...rest) => pause < 1000 && later(step, pause, ...rest)
+		window.fetch = () => new Promise(() => {})`))
+	p.await(`true`)
+	p.run(fmt.Sprintf("%s\nawait checkEveryState(%s, %s)", table, storefrontValues(t, "orderState"), storefrontValues(t, "failure")))
 }

@@ -35,6 +35,7 @@ func TestStorefront_RunsAsInItsGuide(t *testing.T) {
 		"declines":                      storefrontShowsDeclines,
 		"failed and slow polls":         storefrontSurvivesBadPolls,
 		"a decline and an open payment": storefrontDoubtsAnEarlierDecline,
+		"a decline and a lost response": storefrontForgetsAnEarlierDecline,
 		"clicks":                        storefrontShowsEachClick,
 		"every state":                   storefrontShowsEveryState,
 		"restart":                       storefrontRestarts,
@@ -186,7 +187,7 @@ func storefrontSandbox(t *testing.T, program string) {
 	p.follow("#tea")
 	p.await(`document.getElementById('link').checkVisibility() && !document.getElementById('charge').checkVisibility()`)
 	p.press("#link")
-	p.await(`document.getElementById('problem').textContent !== ''`)
+	p.awaitOrder("open", "not confirmed")
 	p.screenshot("storefront-sandbox")
 	if called.Load() != "api.stripe.com:443" {
 		t.Errorf("called %v, want Stripe", called.Load())
