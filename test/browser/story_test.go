@@ -278,3 +278,18 @@ func TestStory_ShowsOnlyWhatTheBranchHasRun(t *testing.T) {
 	p.run(`window.fetch = working`)
 	p.await(showsResult + ` && trouble.textContent === ''`)
 }
+
+func TestStory_PanelsAgreeWithTheirBranch(t *testing.T) {
+	t.Parallel()
+	p := openTab(t, startServer(t).URL+"/story")
+	p.awaitStory("main")
+	for branch, condition := range map[string]string{
+		"no-inbox": `text('#story').includes('no inbox row') && !/(?<!no )inbox row/.test(text('#story'))`,
+		"window":   `text('#figures .harm dd') === 'reminders 2' && text('#count').includes('2 shown')`,
+		"naive":    `text('#figures .safe a') === 'D-void' && text('#moral').includes('void')`,
+	} {
+		p.choose(branch)
+		p.assert(`((text) => ` + condition + `)((selector) => document.querySelector(selector).textContent)`)
+		p.screenshot("story-agrees-" + branch)
+	}
+}

@@ -178,10 +178,10 @@ var naiveBranches = []scenario{{
 	alias: "retry-without-key",
 	title: "No idempotency keys, and an original delayed past its retry",
 	lesson: "Every component behaves reasonably, but without a key none can detect " +
-		"that both requests are the same payment.",
+		"that both requests are the same payment, and the status check has no key to void.",
 	constraints: naiveConstraints,
 	program:     runNaive,
-	fixedBy:     "D-deadline",
+	fixedBy:     "D-void",
 	expect:      expectNaive,
 }}
 

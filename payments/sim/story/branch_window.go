@@ -45,7 +45,8 @@ const reminderCap = 3
 type billing struct {
 	st       *stage
 	p        *sim.Process
-	phone    notify.Sender
+	run      string        // "cache up" or "cache down"
+	phone    notify.Sender // nil if the run is only there for comparison
 	client   *retryproof.Client[*store.Tx]
 	notifier *notify.Notifier[*store.Tx]
 
@@ -67,6 +68,12 @@ func remindTwice(st *stage, name string, cache store.DB) error {
 		return err
 	}
 	defer b.p.Kill()
+
+	// As in other branches, the phone shows only what happens without the safeguard.
+	b.run = name
+	if _, isDown := cache.(unreachableDB); !isDown {
+		b.phone = nil
+	}
 
 	began := st.w.Now()
 	for i, at := range []time.Duration{0, st.p.RemindAgainAt} {
@@ -136,7 +143,11 @@ func (b *billing) Send(ctx context.Context, n push.Notification) error {
 		return nil
 	}
 	b.sent++
-	b.st.addLine("w1", "reminder", "push", "pushes")
+	if b.phone == nil {
+		b.st.addLine("w1", "reminder", "remind", "%s: sends the reminder, to another phone", b.run)
+		return nil
+	}
+	b.st.addLine("w1", "reminder", "push", "%s: pushes", b.run)
 	return b.phone.Send(ctx, n)
 }
 
@@ -180,6 +191,6 @@ var reminderBranches = []scenario{{
 		r.expectFinal("cache up: counted against the cap", sent)
 		r.expectFinal("cache down: reminders sent", 2)
 		r.expectFinal("cache down: counted against the cap", 2)
-		r.check("alerts on the phone", r.Notifications.Alerts, sent+2)
+		r.check("alerts on the phone", r.Notifications.Alerts, 2)
 	},
 }}

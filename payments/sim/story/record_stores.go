@@ -319,7 +319,9 @@ func (st *stage) recordInbox(call sim.StoreCall) {
 		return
 	}
 
-	st.addLine("ledger", st.tag(), "inbox", "one transaction: inbox row %s%s", event, st.recordCredit(call, event))
+	// That mutant still writes a row, but under a key that no later delivery has.
+	row := choose(slices.Contains(st.env.without, "inbox"), "no inbox row for", "inbox row")
+	st.addLine("ledger", st.tag(), "inbox", "one transaction: %s %s%s", row, event, st.recordCredit(call, event))
 }
 
 // recordCredit notes the merchant's credit or debit that a call has written for an event, if any. It
