@@ -12,8 +12,11 @@ export function following(id) {
   return m ? `${m[1]}${Number(m[2]) + 1}` : `${id}-2`;
 }
 
-/** Returns how much is left to refund, given the response of GET /payments/{id}. Its sum of refunds includes pending ones. */
-export const leftToRefund = ({ amount, refunded = 0, disputed = 0 }) => amount - refunded - disputed;
+/**
+ * Returns how much is left to refund, given the response of GET /payments/{id}. Its sum of refunds includes
+ * pending ones. The processor declines any refund of a disputed charge, even if only a part is disputed.
+ */
+export const leftToRefund = ({ amount, refunded = 0, disputed = 0 }) => (disputed > 0 ? 0 : amount - refunded);
 
 /** Returns the server's record of the refund that a journal entry has made, if it is among refunds. */
 export const refundMadeBy = (entry, refunds = []) => refunds.find((r) => r.id === entry?.response?.body?.id);
