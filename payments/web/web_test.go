@@ -20,6 +20,7 @@ var served = map[string]string{
 	"/phone.css":        "text/css; charset=utf-8",
 	"/story.css":        "text/css; charset=utf-8",
 	"/phone.js":         "text/javascript; charset=utf-8",
+	"/status.js":        "text/javascript; charset=utf-8",
 	"/view.js":          "text/javascript; charset=utf-8",
 	"/messages.js":      "text/javascript; charset=utf-8",
 	"/money.js":         "text/javascript; charset=utf-8",
@@ -114,7 +115,7 @@ var pages = map[string]struct {
 	maxBytes int
 	loads    []string
 }{
-	"/":      {85_000, []string{"/page.css", "/phone.css", "/phone.js", "/view.js", "/messages.js", "/money.js", "/plain.js", "/currencies.js", "/faults.js", "/order.js", "/path.js", "/push.js", "/icon.svg", "/js/retryproof.js"}},
+	"/":      {90_000, []string{"/page.css", "/phone.css", "/phone.js", "/status.js", "/view.js", "/messages.js", "/money.js", "/plain.js", "/currencies.js", "/faults.js", "/order.js", "/path.js", "/push.js", "/icon.svg", "/js/retryproof.js"}},
 	"/story": {50_000, []string{"/page.css", "/story.css", "/story.js", "/storyline.js", "/diagram.js", "/tables.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
 }
 

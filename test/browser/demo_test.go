@@ -126,6 +126,7 @@ func TestDemo_RejectsOrderPaidAgainAfterJournalIsCleared(t *testing.T) {
 	p.click("tap")
 	p.await(`document.querySelector('#journal li')?.dataset.state === 'rejected'`)
 	p.await(`/already paid by payment pay_/.test(document.getElementById('status').textContent)`)
+	p.assert(`!/correct it/i.test(document.getElementById('status').textContent) && !document.getElementById('next').hidden`)
 	s.assertPayments(p.ctx, 1)
 	s.awaitOutcome(p, 0)
 	p.assertAccessible()

@@ -40,13 +40,17 @@ func TestPhone_SaysRefundedOnlyIfThatIsSo(t *testing.T) {
 	const saysRefunded = `/(?<!not |nothing was )\brefunded/i.test(['refund', 'status', 'total'].map((id) => document.getElementById(id).textContent))`
 
 	// The bank returns the buyer's own refund.
-	payNext()
+	returned := payNext()
 	s.emulate("faults", `[{"operation":"refund","do":"fail_later","by":"1s"}]`)
 	p.click("refund")
 	p.awaitRefundButton("Refund returned")
 	p.awaitStatus("Your bank returned")
 	p.await(`!` + saysRefunded)
 	p.screenshot("phone-refund-returned")
+
+	s.post("/payments/"+returned+"/refunds", "demo-operator", "replacement", `{"amount":3000}`)
+	p.awaitStatus("paid back $30.00")
+	p.screenshot("phone-refund-replaced")
 
 	// An operator's refund is pending.
 	p.click("next")
@@ -66,6 +70,6 @@ func TestPhone_SaysRefundedOnlyIfThatIsSo(t *testing.T) {
 	p.awaitRefundButton("Refunded")
 
 	p.click("next")
-	s.emulate("disputes", fmt.Sprintf(`{"payment":%q}`, payNext()))
+	s.emulate("disputes", fmt.Sprintf(`{"payment":%q,"amount":1000}`, payNext()))
 	p.awaitRefundButton("Disputed")
 }

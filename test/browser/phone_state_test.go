@@ -223,3 +223,45 @@ func TestPhone_PayButtonDoesNotMove(t *testing.T) {
 		see("refunded")
 	}
 }
+
+func TestPhone_StatusIsAboutTheOrderInTheForm(t *testing.T) {
+	t.Parallel()
+	p := openTab(t, newAPI(t).URL)
+	p.order("42")
+	p.click("tap")
+	p.awaitStatus("Paid $30.00")
+	p.await(settled)
+
+	for _, c := range []struct{ field, other, original string }{{"order", "43", "42"}, {"buyer", "u2", "u1"}} {
+		p.do(chromedp.SetValue(chromedp.CSS("#"+c.field), c.other))
+		p.awaitStatus("Tap Pay")
+		p.screenshot("phone-other-" + c.field)
+		p.do(chromedp.SetValue(chromedp.CSS("#"+c.field), c.original))
+		p.awaitStatus("Paid $30.00")
+	}
+
+	p.click("prune") // which moves on to the next order
+	p.awaitStatus("Tap Pay")
+}
+
+func TestPhone_RunWithoutAKeyRecoversFromAnOutage(t *testing.T) {
+	t.Parallel()
+	p := openTab(t, startServer(t).URL)
+
+	// The network is cut once the first payment has reached the server.
+	p.run(`window.working = fetch.bind(window)
+		let cut = false
+		window.fetch = async (path, options) => {
+			if (!cut && path !== '/payments') return working(path, options)
+			if (!cut) await working(path, options)
+			cut = true
+			throw new TypeError('Failed to fetch')
+		}`)
+	p.click("keyless")
+	p.awaitStatus("not known yet")
+	p.assert(`document.getElementById('charged').textContent !== 'not yet'`)
+	p.screenshot("phone-keyless-unreachable")
+
+	p.run(`window.fetch = working`)
+	p.awaitStatus("shows $30.00")
+}

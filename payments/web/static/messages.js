@@ -50,7 +50,9 @@ export function describe(result) {
       : `Paid ${money} to ${payee}. A retry with this key cannot charge again.`;
     case 'declined': return 'Declined: the card was not charged. The next tap uses a new key.';
     case 'void': return 'The key was voided and nothing was charged. The next tap uses a new key.';
-    case 'rejected': return `The server rejected the request (${why(result)}). Correct it and pay again.`;
+    case 'rejected':
+      if (result.code === 'state-changed') return `This tap charged nothing, because ${why(result).split(/ \(|;/)[0]}.`;
+      return `The server rejected the request (${why(result)}). Correct it and pay again.`;
   }
   if (REASONS[result.reason]) return REASONS[result.reason];
   if (result.body?.state === 'REQUIRES_ACTION') return `Your bank must confirm ${money} with 3-D Secure. Nothing is charged until you approve.`;
@@ -63,8 +65,14 @@ export function describe(result) {
   return `No final response (${result.reason}). The key is kept. Tap again to retry safely.`;
 }
 
-/** Describes a refund that has come back from the buyer's bank. */
-export const describeReturned = ({ amount }) => `Your bank returned the refund of ${dollars(amount)}, so you have not received it.`;
+/** Describes a refund that has come back from the buyer's bank. The server's state shows if another has replaced it. */
+export function describeReturned({ amount }, { payment, refunds } = {}) {
+  const returned = `Your bank returned the refund of ${dollars(amount)}`;
+  const replaced = payment?.refunded > payment?.amount - amount;
+  if (!replaced) return `${returned}, so you have not received it.`;
+  if (refunds.some((r) => r.state === 'PROCESSING')) return `${returned}. Another refund is pending.`;
+  return `${returned}. Other refunds have paid back ${dollars(payment.refunded)}.`;
+}
 
 function describeRefund({ outcome, body, replayed, reason, code, status }) {
   if (body?.state === 'REVERSED') return describeReturned(body);

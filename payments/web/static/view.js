@@ -22,6 +22,16 @@ export function write(e, value) {
   if (e.textContent !== shown) e.textContent = shown;
 }
 
+/** Renders the result of present in status.js. busy reports whether a button's action is running. */
+export function controls({ line, invalid, buttons }, busy) {
+  text('status', line);
+  for (const id of ['amount', 'order']) at(id).ariaInvalid = String(Boolean(invalid[id]));
+  for (const [id, { label, hidden = false, disabled = false }] of Object.entries(buttons)) {
+    Object.assign(at(id), { hidden, disabled, ariaBusy: busy(id) ? 'true' : null });
+    if (label) text(id, label);
+  }
+}
+
 const STATES = { pending: 'pending', done: 'paid', declined: 'declined', void: 'void', rejected: 'rejected' };
 const REFUND_STATES = { ...STATES, done: 'refund sent', declined: 'not refunded' };
 
@@ -98,7 +108,7 @@ export function payment(state, rows) {
 export function proof(order, { outcome, stale }, notified, unknown) {
   text('proof-title', `Actual outcome of order ${order}`);
   for (const [id, n] of Object.entries({ charged: outcome?.charges, credited: outcome?.credits, notified })) {
-    text(id, outcome ? formatTimes(n) : '–');
+    text(id, outcome && (n > 0 || !stale) ? formatTimes(n) : '–'); // an old "not yet" may be wrong by now
     at(id).className = outcome ? ['', 'once'][n] ?? 'more' : '';
   }
   at('outcome').classList.toggle('harm', outcome?.charges > 1);
