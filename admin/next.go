@@ -75,7 +75,6 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, causes []waitC
 	now := a.now()
 	w := a.waitOfOperation(r, rec, causes, now)
 	plan := a.service.Plan(rec, nextAttemptAt(r, now))
-	unknown := r.Stage == string(engine.StageUnknown)
 	mayStillCall := rec.Leased(now, 0) || !rec.Idle() && !plan.Goal.Idle()
 
 	switch {
@@ -96,8 +95,12 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, causes []waitC
 	case !mayStillCall:
 		return act(checkProvider, r.Reason, "The service only looks the outcome up, until it is found or you "+choices(r)+".", w.Text)
 	}
+	return nextForRetried(r, rec, plan, w, now)
+}
 
-	// From here on, the service goes on by itself.
+// nextForRetried returns Request.Next for a record that the service goes on with by itself, once the wait w allows it.
+func nextForRetried(r *Request, rec *engine.Record, plan engine.Plan, w wait, now time.Time) Next {
+	unknown := r.Stage == string(engine.StageUnknown)
 	var doubt, warning string
 	if !rec.Retries() { // a job or a free operation may run twice, so it needs neither
 		if unknown || rec.State == engine.Unknown {
