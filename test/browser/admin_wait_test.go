@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -118,4 +120,46 @@ func TestAdmin_ExpiredSignInKeepsTheReply(t *testing.T) {
 	expired.Store(false)
 	p.navigateBy(`location.reload()`)
 	p.wantText("#next", "It has succeeded.")
+}
+
+func TestAdmin_SaysWhatHasHappenedToStoppedWork(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	start := func(name string, op retryproof.Operation[store.DB, string, string, string]) (id string) {
+		op.Call = func(context.Context, string, string) (string, error) { return "", errors.New("504 gateway timeout") }
+		runner, err := retryproof.Define(s.client, name, op)
+		s.must(err)
+		scope := retryproof.Scope{Caller: "ann", Key: retrytype.Key(name)}
+		s.must(s.client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			_, err := runner.Start(ctx, tx, scope, "EUR 5")
+			return err
+		}))
+		return string(runner.ID(scope))
+	}
+	render := start("render", retryproof.Operation[store.DB, string, string, string]{Repeat: retryproof.Freely(9)})
+	payout := start("payout", retryproof.Operation[store.DB, string, string, string]{
+		Repeat: retryproof.Never(),
+		Lookup: func(context.Context, string, string) (string, error) { return "", retryproof.ErrNotAtProvider },
+	})
+	for range 3 {
+		s.clock.Advance(2 * time.Minute)
+		s.run("manifest", "recover:")
+	}
+	s.submit(admin.Pause, "operation/render")
+	s.submit(admin.Pause, "operation/render")
+	s.submit(admin.GiveUp, render)
+	console := s.consoleURL()
+
+	p := openTab(t, console+"request?id="+render)
+	p.wantText("h1", "Stopped", "Paused")
+	p.wantText("#next", "no further call")
+	p.screenshot("admin-stopped")
+
+	p.do(chromedp.Navigate(console + "actions"))
+	p.wantText("main", "Unchanged")
+
+	p.do(chromedp.Navigate(console + "request?id=" + strings.ToUpper(payout)))
+	p.wantText("#timeline", "Attempt 1", "Lookup found nothing")
+	p.assert(`!document.getElementById('timeline').textContent.includes('Attempt 2')`)
+	p.screenshot("admin-lookups")
 }
