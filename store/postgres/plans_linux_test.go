@@ -13,6 +13,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testing/testservice"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 	"github.com/retryproof/retryproof/store/internal/txtest"
@@ -266,5 +267,17 @@ func TestPlans_TriggersRunWithoutJITAndTheApplicationKeepsItsOwn(t *testing.T) {
 		if got != want || err != nil {
 			t.Errorf("got the setting %q and the error %v, want %s", got, err, want)
 		}
+	}
+}
+
+func TestPlans_RoleWithoutSetConfigIsToldWhatToGrant(t *testing.T) {
+	t.Parallel()
+	address := testservice.FreshPostgres(t)
+	s := newStore(t, address, postgres.Config{Migrate: true})
+	runStatement(t, testservice.PostgresAdmin(t, address), "REVOKE EXECUTE ON FUNCTION pg_catalog.set_config FROM PUBLIC")
+
+	err := s.Transact(t.Context(), store.TxOptions{Lock: "order"}, func(context.Context, pgx.Tx) error { return nil })
+	if retrytype.CodeOf(err) != retrytype.CodeMisconfigured || !strings.Contains(err.Error(), "EXECUTE") {
+		t.Errorf("got %v, want CodeMisconfigured and the missing grant", err)
 	}
 }
