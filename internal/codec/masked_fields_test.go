@@ -53,6 +53,18 @@ func (w shyWallet) MarshalJSON() ([]byte, error) {
 	return []byte(`[{"Number":"****"}]`), nil
 }
 
+// order has a marshal method that masks nothing itself.
+type order struct {
+	Card  *shyCard
+	Cards []*shyCard
+	Memos []memo
+}
+
+func (o order) MarshalJSON() ([]byte, error) {
+	type plain order
+	return json.Marshal(plain(o))
+}
+
 // labeledCard keeps its number, and adds a masked copy for display.
 type labeledCard struct {
 	Number, Label string
@@ -99,6 +111,7 @@ func TestCheckUnmasked_RejectsOnlyTextThatTheInputLoses(t *testing.T) {
 	t.Parallel()
 	const number = "4242 4242 4242 4242"
 	now := time.Now()
+	shown, hidden := &shyCard{Number: number, Valid: true, Reveal: true}, &shyCard{Number: number, Valid: true}
 
 	for name, test := range map[string]struct {
 		err    error
@@ -119,6 +132,12 @@ func TestCheckUnmasked_RejectsOnlyTextThatTheInputLoses(t *testing.T) {
 		"revealed":               {checkStored(t, shyCard{Number: number, Valid: true, Reveal: true}), ""},
 		"not revealed":           {checkStored(t, shyCard{Number: number, Valid: true}), "input.Number,"},
 		"not revealed in a list": {checkStored(t, shyWallet{{Number: number}}), "input.Number,"},
+
+		"revealed in a list":            {checkStored(t, shyWallet{{Number: number, Reveal: true}}), ""},
+		"revealed behind pointers":      {checkStored(t, order{Card: shown, Cards: []*shyCard{nil, shown}}), ""},
+		"not private in a list":         {checkStored(t, order{Memos: []memo{{Text: "hello"}}}), ""},
+		"not revealed behind a pointer": {checkStored(t, order{Card: hidden}), "input.Card.Number,"},
+		"one of two not revealed":       {checkStored(t, order{Cards: []*shyCard{shown, hidden}}), "input.Cards.Number,"},
 	} {
 		if (test.err != nil) != (test.masked != "") || test.err != nil && !strings.Contains(test.err.Error(), test.masked) {
 			t.Errorf("%s: got %v, want a mask at %q", name, test.err, test.masked)
