@@ -29,8 +29,7 @@ const (
 	// every batch updates. Smaller batches do not shorten that wait, so they would shrink to one message.
 	togetherTarget = 4 * time.Second
 
-	// growthPause is how long the batch size may not grow after a batch has failed for a reason other
-	// than one of its messages, such as a deadlock.
+	// growthPause is how long the batch size may not grow after [Consumer.shrink].
 	growthPause = 30 * time.Second
 )
 
@@ -75,7 +74,7 @@ func (c *Consumer) resize(last []queue.Delivery, began time.Time) {
 }
 
 // shrink reduces the batch size to at most n and pauses its growth, after a batch has failed for a reason
-// that no search can find, such as a conflict with another transaction.
+// that the round cannot find by a search, such as a conflict with another transaction.
 func (c *Consumer) shrink(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
