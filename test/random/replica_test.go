@@ -50,6 +50,7 @@ type replica struct {
 	mu           sync.Mutex
 	claims       map[retrytype.ID]bool // the attempts whose end it has not stored
 	claimedAt    sync.Map              // by ID, when its latest claim has committed
+	recovering   sync.Map              // the IDs of its background claims whose result it has not stored
 	ownRecovered sync.Map              // see noteRecovery
 	hookFailed   sync.Map              // the IDs whose latest hook has failed, so that a result may still be in memory
 	waits        sync.Map              // its keys point to when each running call to the database began
@@ -193,6 +194,10 @@ func (r *replica) exit(forced bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, claimed := range r.claims {
+		if _, recovering := r.recovering.Load(id); recovering && forced {
+			r.world.diedRecovering.Store(id, true)
+		}
+
 		at, recovered := r.ownRecovered.Load(id)
 		_, hookFailed := r.hookFailed.Load(id)
 		stillStoring := recovered && (hookFailed || r.longestCalmSince(at.(time.Time)) < 5*time.Second)

@@ -210,7 +210,19 @@ func (v view) hasReasonToBeUnknown() bool {
 		return true
 	}
 	keptKey := v.lostSharedClaim() || v.stalledAcrossSwitchover()
-	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.rejectionInDoubt() || keptKey
+	unheard := v.hasCall(callInDoubt, callMisled) || v.handlerTimedOut() || v.diedRepeating()
+	return interrupted || mayBeLost || unheard || v.rejectionInDoubt() || keptKey
+}
+
+// handlerTimedOut reports whether a handler behind keys.Middleware has given up on an overloaded provider. The
+// library limits only its own calls, so it cannot prevent that.
+func (v view) handlerTimedOut() bool { return v.api == viaMiddleware && v.hasCall(callOverloaded) }
+
+// diedRepeating reports whether a process has died after a claim that may have counted a repeated call. No other
+// process can learn that this call was never made, or had no effect.
+func (v view) diedRepeating() bool {
+	_, died := v.world.diedRecovering.Load(v.record.ID)
+	return died && v.provider != nil && (v.provider.window > 0 || v.provider.maxCalls > 0)
 }
 
 // stalledAcrossSwitchover reports whether a handler's attempt lost its lease around a switchover. Until
