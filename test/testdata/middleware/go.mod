@@ -10,7 +10,7 @@ require (
 	github.com/gin-contrib/timeout v1.2.3
 	github.com/gin-gonic/gin v1.13.0
 	github.com/labstack/echo/v4 v4.16.6
-	github.com/labstack/echo/v5 v5.4.7
+	github.com/labstack/echo/v5 v5.5.0
 	github.com/retryproof/retryproof v0.0.0
 	github.com/retryproof/retryproof/contrib/echo v0.0.0
 	github.com/retryproof/retryproof/contrib/echo4 v0.0.0
@@ -63,7 +63,7 @@ require (
 	modernc.org/libc v1.80.1 // indirect
 	modernc.org/mathutil v1.7.1 // indirect
 	modernc.org/memory v1.12.1 // indirect
-	modernc.org/sqlite v1.62.0 // indirect
+	modernc.org/sqlite v1.64.0 // indirect
 )
 
 replace (
