@@ -209,15 +209,20 @@ type State[R comparable] interface {
 }
 
 // Restore rolls the results table back to a checkpoint and returns the number of rows changed.
-// checkpoint is the Tag that [Results.Barrier] returned when that checkpoint began. Rows written
-// since then are reset to their values in state, or deleted if state lacks them. Call Restore after
-// Start and before any write, and again after an error. The zero Tag means that there is no
-// checkpoint.
+// Rows written since the checkpoint began are reset to their values in state, or deleted if state
+// lacks them. For example, a total is 100 in the checkpoint, and has risen to 130 when the job crashes.
+// Restore resets it to 100, and the job then counts the later events again.
+//
+// checkpoint is the Tag that [Results.Barrier] returned when that checkpoint began. The zero Tag means
+// that there is no checkpoint. Call Restore after [Results.Start] and before any write, and call it
+// again after an error.
 //
 // The cost is normally proportional to the writes since that Barrier call. In two cases the table may
-// lack some of the checkpoint's rows, so Restore writes all of them. One is that the database has no
-// record of the Barrier call, for example because it is empty. The other is that a later writer has
-// since started a checkpoint.
+// lack some of the checkpoint's rows, so Restore writes every row of state:
+//
+//   - The database has no record of the Barrier call, as when it is empty.
+//   - A later writer has since started a checkpoint, as when a release is rolled back to an older
+//     savepoint. That writer may have deleted rows that this checkpoint has.
 func (w *Results[R]) Restore(
 	ctx context.Context,
 	checkpoint Tag,
