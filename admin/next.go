@@ -89,7 +89,7 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, causes []waitC
 	case rec.AwaitsClient():
 		return calm(rec.Explain())
 	case !mayStillCall && rec.Idle():
-		return act(checkProvider, r.Reason, "Nothing happens until you "+choices(r)+".")
+		return act(checkProvider, r.Reason, "Nothing happens until you "+choices(r)+".", w.Text)
 	case !mayStillCall && rec.GivenUp(): // until its next attempt, a tool cannot tell whether it has a Lookup
 		return act(checkProvider, r.Reason, "It stays unknown until a lookup or a webhook finds its outcome, or you "+choices(r)+".", w.Text)
 	case !mayStillCall:

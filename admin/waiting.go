@@ -260,9 +260,27 @@ func (w wait) next(sentences ...string) Next {
 	return Next{Verdict: w.Verdict, Text: join(sentences), NeedsOperator: w.NeedsOperator}
 }
 
+// reloadOf returns the cause for work that has come with a dump and is held for that, or may be once it is due.
+func (a *Admin) reloadOf(rec *engine.Record) []waitCause {
+	inherited := a.service.Scheduler.Restore.Loss().Inherited(rec.CreatedAt.Add(-rec.Age))
+	if !inherited || rec.Retries() || rec.State != engine.Scheduled && !rec.Held {
+		return nil
+	}
+	return []waitCause{{
+		text: "It has come with a dump, whose original may make the same call. A call that could be a duplicate is held " +
+			"until an operator runs retryproof admin restored, moved or copied.",
+		holds:   everyCall,
+		verdict: "It may be held.",
+	}}
+}
+
 // waitOfOperation is [waitOf] for the unfinished record rec.
 func (a *Admin) waitOfOperation(r *Request, rec *engine.Record, causes []waitCause, now time.Time) wait {
-	if len(causes) == 0 || rec.Idle() {
+	reload := a.reloadOf(rec)
+	if rec.Idle() {
+		return waitOf(r, reload, everyCall, now)
+	}
+	if causes = slices.Concat(causes, reload); len(causes) == 0 {
 		return wait{}
 	}
 
