@@ -1,10 +1,7 @@
 package main
 
 import (
-	"context"
-
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -137,26 +134,18 @@ func (t *trial) drainOutbox(send sendFunc) error {
 	}
 }
 
-// executor is a pool or a transaction.
-type executor interface {
-	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
-}
-
-// applyAll does a batching subscriber's work: it decodes the events in bodies and inserts a row for
-// each into the table "applied", in order and with one statement.
-func applyAll(ctx context.Context, db executor, bodies [][]byte) error {
-	ids, groups := make([]int64, len(bodies)), make([]string, len(bodies))
-	for i, body := range bodies {
+// apply does the benchmark subscriber's work: it decodes the events in bodies and inserts a row for
+// each into the table "applied", in one transaction and one round trip.
+func (t *trial) apply(bodies ...[]byte) error {
+	var batch pgx.Batch
+	for _, body := range bodies {
 		e, err := decode(body)
 		if err != nil {
 			return err
 		}
-		ids[i], groups[i] = e.ID, e.Group
+		batch.Queue(insertApplied, e.ID, e.Group)
 	}
-
-	_, err := db.Exec(ctx, `INSERT INTO applied (id, grp)
-		SELECT * FROM unnest($1::bigint[], $2::text[]) ON CONFLICT DO NOTHING`, ids, groups)
-	return err
+	return t.pool.SendBatch(t.ctx, &batch).Close()
 }
 
 // rawNATS creates a JetStream stream, starts its subscriber, and returns the function that sends to
@@ -229,7 +218,7 @@ func (t *trial) consumeNATS(stream jetstream.Stream) error {
 				return nil
 			}
 		}
-		if err := applyAll(t.ctx, t.pool, bodies); err != nil {
+		if err := t.apply(bodies...); err != nil {
 			return err
 		}
 		return last.Ack()
@@ -272,7 +261,7 @@ func rawKafka(t *trial) (sendFunc, error) {
 		}
 		var bodies [][]byte
 		fetches.EachRecord(func(r *kgo.Record) { bodies = append(bodies, r.Value) })
-		return applyAll(t.ctx, t.pool, bodies)
+		return t.apply(bodies...)
 	})
 
 	return func(bodies [][]byte) error {

@@ -139,7 +139,8 @@ func chart(done []scenario) string {
 	var body strings.Builder
 	panels := 0
 	for _, s := range done {
-		if s.contenders[0].name == "retryproof" && len(s.contenders) > 1 && strings.HasSuffix(s.units[0], "/s") {
+		ours := strings.HasPrefix(s.contenders[0].name, "retryproof")
+		if ours && len(s.contenders) > 1 && strings.HasSuffix(s.units[0], "/s") {
 			x, y := panels%panelColumns*panelWidth+16, panels/panelColumns*panelHeight+28
 			fmt.Fprintf(&body, "<g transform=\"translate(%d %d)\">\n%s</g>\n", x, y, panel(s))
 			panels++

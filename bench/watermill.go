@@ -90,7 +90,7 @@ func (t *trial) watermillConsume(subscriber message.Subscriber, topic string) er
 		return err
 	}
 	router.AddConsumerHandler("insert", topic, subscriber, func(m *message.Message) error {
-		return t.applyOne(m.Payload)
+		return t.apply(m.Payload)
 	})
 	t.background(router.Run)
 
@@ -143,13 +143,4 @@ func (t *trial) watermillKafka() (message.Publisher, message.Subscriber, error) 
 		OverwriteSaramaConfig: consuming,
 	}, logger)
 	return publisher, subscriber, errors.Join(pubErr, subErr)
-}
-
-// applyOne inserts the row of the event in body.
-func (t *trial) applyOne(body []byte) error {
-	e, err := decode(body)
-	if err != nil {
-		return err
-	}
-	return t.exec(insertApplied, e.ID, e.Group)
 }
