@@ -111,7 +111,7 @@ var jobs = []job{
 			equal(a.t, "messages handled", a.step("consume"), 1)
 		})
 	}},
-	{name: "Publish and Subscribe without a broker", writes: 20, reads: 30, setUp: func(a *app) func() {
+	{name: "Publish and Subscribe without a broker", writes: 24, reads: 32, setUp: func(a *app) func() {
 		a.subscribe()
 		return afterTheFirst(a, func() {
 			a.publish(payload)
