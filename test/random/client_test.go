@@ -183,23 +183,23 @@ func (w *world) exchangeAt(at int, j *job, what string, request func(context.Con
 	}
 
 	name := fmt.Sprintf("request-%06x", w.rand.IntN(1<<24))
-	sentTo := w.sites[at].primary.Load()
+	sentTo, sentAt := w.sites[at].primary.Load(), time.Now()
 	var got response
 	responded := w.onReplicaAt(at, func(r *replica) {
 		w.log(j.Job, "%s (%s) reaches %s", name, what, r)
-		began := time.Now()
+		began, unnoticed := time.Now(), w.lossUnnoticed.Load()
 		got = request(ctx, r, name)
 		got.troubled = r.hadTrouble(began, time.Now())
 		got.invalid = j.Tip != 0 && r.lacks(addedField)
 
-		// If the record cannot be read, a cache speaks for the former primary until its replica has reached
-		// the new one, and again once an operator has stated that nothing was lost.
-		unaware := r.connection.last.Load().database != sentTo.database
+		// A replica is unaware of a loss until it has reached the new primary, or has noticed a snapshot.
+		// It is again once an operator has stated that nothing was lost.
+		unaware := unnoticed || r.connection.last.Load().database != sentTo.database
 		if w.has(wrongStatement) {
 			v := w.view(j)
 			unaware = unaware || v.count(booked) == 0 && !v.record.State.Final()
 		}
-		if unaware && got.troubled && w.has(keyStore) && !w.has(strongClaims) && got.status == j.seen().lostOutcome {
+		if w.mayBeCached(got, j.seen().lostOutcome, unaware) {
 			w.allow(cachedOutcome, j)
 			got = response{status: pending}
 		}
@@ -208,11 +208,18 @@ func (w *world) exchangeAt(at int, j *job, what string, request func(context.Con
 		got = response{status: pending}
 	}
 
-	got.request, got.at = name, time.Now()
+	got.request, got.sentAt, got.at = name, sentAt, time.Now()
 	w.log(j.Job, "%s: %s %s", name, got.status, got.value)
 	j.note(func(f *facts) { f.responses = append(f.responses, got) })
 	w.checkCommitted(j, got)
 	return got.status
+}
+
+// mayBeCached reports whether the key store may have replayed got, although the database has lost that
+// outcome. It may only if the record cannot be read, and the replica is unaware of the loss.
+func (w *world) mayBeCached(got response, lostOutcome status, unaware bool) bool {
+	caches := w.has(keyStore) && !w.has(strongClaims)
+	return caches && unaware && got.troubled && got.status == lostOutcome
 }
 
 // submit passes a request to the library.

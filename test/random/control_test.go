@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 func TestOracle_AcceptsAnUnknownOutcomeOnlyWithAReason(t *testing.T) {
@@ -40,6 +41,60 @@ func TestOracle_AcceptsAnUnknownOutcomeOnlyWithAReason(t *testing.T) {
 		}
 
 		if got := v.hasReasonToBeUnknown(); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestOracle_AcceptsAFailureOnlyUntilItIsCalledAgain(t *testing.T) {
+	t.Parallel()
+	calledAgainAt := time.Unix(100, 0)
+	before, after := calledAgainAt.Add(-time.Second), calledAgainAt.Add(time.Second)
+
+	for name, c := range map[string]struct {
+		told      response
+		hadFailed bool
+		want      bool
+	}{
+		"failed, before it was called again": {told: response{status: failed, sentAt: before}, hadFailed: true, want: true},
+		"failed, after it was called again":  {told: response{status: failed, sentAt: after}, hadFailed: true},
+		"failed, while it was unknown":       {told: response{status: failed, sentAt: before}},
+		"succeeded, while it had failed":     {told: response{status: succeeded, sentAt: before}, hadFailed: true},
+	} {
+		again := &decision{Command: admin.Command{Kind: admin.CallAgain}, reopens: c.hadFailed, doneAt: calledAgainAt}
+		canceledJob := view{
+			job:    &job{},
+			facts:  facts{decisions: []*decision{again}, responses: []response{c.told}},
+			world:  &world{},
+			record: admin.Request{State: retrytype.StateVoid},
+		}
+
+		if got := canceledJob.checkResponses() == nil; got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestOracle_AcceptsALostOutcomeOnlyFromAnUnawareCache(t *testing.T) {
+	t.Parallel()
+	cache := plan{keyStore: true}
+	replay := response{status: succeeded, troubled: true}
+
+	for name, c := range map[string]struct {
+		plan    plan
+		told    response
+		unaware bool
+		want    bool
+	}{
+		"the loss is unnoticed":  {plan: cache, told: replay, unaware: true, want: true},
+		"the loss is noticed":    {plan: cache, told: replay},
+		"the record can be read": {plan: cache, told: response{status: succeeded}, unaware: true},
+		"another outcome":        {plan: cache, told: response{status: failed, troubled: true}, unaware: true},
+		"strong claims":          {plan: plan{keyStore: true, strongClaims: true}, told: replay, unaware: true},
+		"no key store":           {told: replay, unaware: true},
+	} {
+		w := &world{plan: c.plan}
+		if got := w.mayBeCached(c.told, succeeded, c.unaware); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

@@ -52,8 +52,8 @@ var (
 	lostRejection  = newExcuse("rejected requests that were called after the database lost their end")
 	rebuiltInvalid = newExcuse("invalid retries of a rebuilt request, which get key-reused")
 
-	// The replica cannot read the record. It has not reached the new primary, or an operator has wrongly
-	// declared nothing-lost.
+	// The replica cannot read the record. It has not reached the new primary or noticed a snapshot, or an
+	// operator has wrongly declared nothing-lost.
 	cachedOutcome = newExcuse("lost outcomes that the key store replayed while the loss was unnoticed or denied")
 
 	// After a switchover or a long silence. A request of Do that has had no effect then fails.

@@ -160,6 +160,7 @@ func (w *world) loseCommits() {
 		})
 	}
 	w.noteAwaitedStops()
+	w.lossUnnoticed.Store(unannounced)
 	w.promote(backup, !unannounced)
 	w.rewind(takenAt)
 	w.rewindCheckouts()
@@ -174,6 +175,7 @@ func (w *world) loseCommits() {
 	}
 	if unannounced {
 		w.awaitCalm()
+		w.lossUnnoticed.Store(false)
 	}
 	w.awaitDiscovery()
 

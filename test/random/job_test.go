@@ -118,13 +118,14 @@ const (
 // A response is what one request has told the client.
 type response struct {
 	status   status
-	lost     status // what the status was before the database lost the commits behind it
-	value    string // of a success; empty if the result is no longer stored
-	promised bool   // it is a 202, so the request must be on record
-	summary  bool   // it comes from a status check, which has no value
-	invalid  bool   // the release that got the request cannot decode it
-	troubled bool   // the database failed or was slow during the request
-	request  string // identifies the request among the job's retries
+	lost     status    // what the status was before the database lost the commits behind it
+	value    string    // of a success; empty if the result is no longer stored
+	promised bool      // it is a 202, so the request must be on record
+	summary  bool      // it comes from a status check, which has no value
+	invalid  bool      // the release that got the request cannot decode it
+	troubled bool      // the database failed or was slow during the request
+	request  string    // identifies the request among the job's retries
+	sentAt   time.Time // of that request
 	at       time.Time
 }
 

@@ -241,6 +241,9 @@ func (v view) checkResponses() *problem {
 	for _, r := range v.responses {
 		switch r.status {
 		case succeeded, failed, voided:
+			if r.status == failed && v.reopenedAfter(r) {
+				continue // it was true at the time
+			}
 			if r.status != cmp.Or(outcome, voided) {
 				return broken(wrongResponse, "%s was told %q, but the outcome is %q", r.request, r.status, outcome)
 			}

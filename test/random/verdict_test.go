@@ -24,6 +24,9 @@ type decision struct {
 
 	// checkable reports that the library had a search or a reply to compare it with.
 	checkable bool
+
+	reopens bool      // it calls a job again that had failed
+	doneAt  time.Time // zero unless the library has reported it as done
 }
 
 func (d *decision) denies() bool {
@@ -43,6 +46,14 @@ func (f facts) calledAgain() (times int) {
 	return times
 }
 
+// reopenedAfter reports whether the job had failed, and an operator's "call again" may have taken that
+// back only after the request of r was sent.
+func (f facts) reopenedAfter(r response) bool {
+	return slices.ContainsFunc(f.decisions, func(d *decision) bool {
+		return d.reopens && (d.doneAt.IsZero() || !r.sentAt.After(d.doneAt))
+	})
+}
+
 // decide submits a resolution or "call again", and shows it to the oracle.
 func (w *world) decide(j *job, c admin.Command) admin.ActionStatus {
 	v := w.view(j)
@@ -53,9 +64,13 @@ func (w *world) decide(j *job, c admin.Command) admin.ActionStatus {
 		d.wrong = v.charged()
 		d.checkable = d.checkable || v.recordRefutes(c)
 	}
+	d.reopens = d.callsAgain() && v.record.State == retrytype.StateFailed
 	j.note(func(f *facts) { f.decisions = append(f.decisions, d) })
 
 	status := w.act(c)
+	if status == admin.Done {
+		j.note(func(*facts) { d.doneAt = time.Now() })
+	}
 	if status == admin.Failed {
 		j.note(func(f *facts) {
 			f.decisions = slices.DeleteFunc(f.decisions, func(other *decision) bool { return other == d })
