@@ -6,6 +6,9 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
+// ErrAlreadyFailed is retryproof.ErrAlreadyFailed.
+var ErrAlreadyFailed = errors.New("the work has already failed")
+
 // CauseCode is like [retrytype.CodeOf], but looks past CodeUnavailable. Each layer wraps a failure of
 // the one below in that code, which would hide a cause that no retry can cure.
 func CauseCode(err error) retrytype.Code {

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -57,6 +58,29 @@ func TestSubscribe_LonePoisonUsesItsMaxAttempts(t *testing.T) {
 		s.Consume(3)
 		apptest.Equal(t, "dead letters", s.Stats().InboxDeadLetters, dead)
 	}
+}
+
+// No other message can succeed meanwhile, because all wait in one group. Any other error might be an outage.
+func TestSubscribe_StartOfFailedWorkIsNoOutage(t *testing.T) {
+	t.Parallel()
+	s := apptest.NewSubscriber(t, nil)
+	m := apptest.NewMailer(s.App)
+	m.Send = func() error { return &retryproof.Failure{Code: "no_such_mailbox"} }
+	m.Must(m.Start("ann"))
+	m.After(0, 1, retrytype.StateFailed)
+
+	s.OnBad = func(ctx context.Context) error {
+		tx, _ := s.Tx(ctx)
+		_, err := m.Op.Start(ctx, tx, apptest.Scope, "ann")
+		return fmt.Errorf("sending the receipt: %w", err)
+	}
+	s.Send("a1", "bad")
+	s.Send("a2", "good")
+
+	s.Consume(19)
+	s.Want(0, 2, 0)
+	s.Consume(2)
+	s.Want(1, 0, 1)
 }
 
 func TestPublish_OutageAfterSuccessDeadLettersNothing(t *testing.T) {
