@@ -43,3 +43,34 @@ func TestAck_KeepsAMessageWhoseWitnessWasInsertedAgain(t *testing.T) {
 	a.WantBalance("a", 1)
 	a.WantBalance("b", 1)
 }
+
+// Both messages are acknowledged together. The second one's commit says nothing about the first one's.
+func TestAck_KeepsAMessageWhoseCommitWasLostBeforeTheNextOne(t *testing.T) {
+	t.Parallel()
+	a := apptest.NewApp(t)
+
+	var rewind func()
+	rewound := false
+	restore := func(ctx context.Context, m retryproof.Message, next func(context.Context) error) error {
+		switch {
+		case m.Type == "a" && rewind == nil:
+			rewind = a.Snapshot()
+		case m.Type == "b" && !rewound:
+			rewind()
+			rewound = true
+		}
+		return next(ctx)
+	}
+	a.Must(a.Subscribe("billing", countingByType, retryproof.SubscriptionConfig{
+		Middleware: []retryproof.MessageMiddleware{restore},
+	}))
+	a.Must(a.PublishInTx(nil, ofTypes("warm", "warm", "warm", "warm", "warm")...))
+	a.Drain()
+
+	a.Must(a.PublishInTx(nil, retryproof.Event{Type: "a", Group: "g"}, retryproof.Event{Type: "b", Group: "g"}))
+	a.DrainFor(time.Minute)
+
+	apptest.Equal(t, "the snapshot was restored", rewound, true)
+	a.WantBalance("a", 1)
+	a.WantBalance("b", 1)
+}

@@ -155,26 +155,58 @@ func TestSubscribe_RetriesOfTimeoutsShareHalfOfTheConnections(t *testing.T) {
 	}
 }
 
+func TestSubscribe_RetriesOfTimeoutsLeaveHalfOfTheWorkers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := apptest.NewApp(t, apptest.SystemClock)
+		var retrying atomic.Int64
+		var timedOut sync.Map
+		a.Must(a.Subscribe("billing", func(ctx context.Context, _ store.DB, m retryproof.Message) error {
+			if _, again := timedOut.LoadOrStore(m.ID, true); again {
+				retrying.Add(1)
+				defer retrying.Add(-1)
+			}
+			<-ctx.Done()
+			return ctx.Err()
+		}, retryproof.SubscriptionConfig{Timeout: 2 * time.Second, Concurrency: 4}))
+		a.Background()
+		a.Must(a.PublishInTx(nil, ungrouped(8, "")...))
+
+		var most int64
+		for range 100 {
+			a.Pass(250 * time.Millisecond)
+			most = max(most, retrying.Load())
+		}
+		apptest.Equal(t, "concurrent retries", most, 2)
+	})
+}
+
+// Workers that scan at the same instant race for the same rows, and the relay makes them start over. How often
+// depends on the order of goroutines. So the backlog is relayed first, and no two batches take equally long.
 func TestSubscribe_ScansFewRowsForEachEventOfABacklog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := apptest.NewApp(t, apptest.SystemClock)
+		var calls atomic.Int64
 		a.Must(a.Subscribe("billing", func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
-			apptest.Elapse(time.Millisecond)
+			apptest.Elapse(time.Millisecond + time.Duration(calls.Add(1))*10)
 			return apptest.Credit(ctx, tx, "ann", 1)
 		}, retryproof.SubscriptionConfig{Types: []string{"paid"}, BatchSize: 128}))
-		a.Background()
+		a.Drain()
 
 		const n = 3000
-		events := ungrouped(n, "")
-		for i := range events {
-			events[i].Group = fmt.Sprint(i % 150)
+		a.Must(a.PublishInTx(nil, inGroups(n, 150)...))
+		for moved := 1; moved > 0; {
+			var err error
+			moved, err = a.Step("relay")
+			a.Must(err)
 		}
+
 		before := a.Database.Listed.Load()
-		a.Must(a.PublishInTx(nil, events...))
+		a.Background()
 		a.Pass(2 * time.Second)
 
 		a.WantBalance("ann", n)
-		a.AtMost("rows scanned, by the relay too", a.Database.Listed.Load()-before, 8*n)
+		a.AtMost("rows scanned", a.Database.Listed.Load()-before, 6*n)
 	})
 }
