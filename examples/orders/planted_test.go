@@ -216,7 +216,7 @@ type reportRecorder struct {
 func (r *reportRecorder) Error(args ...any) { r.report = fmt.Sprint(args...) }
 
 // testShop returns retrytest's report for one route, or "" if it passes.
-func testShop(t *testing.T, db sqlStore, path, bug string) string {
+func testShop(t *testing.T, db sqlStore, path, bug string, maxFaults int) string {
 	t.Helper()
 	processor := &testbed.Processor{}
 	server := httptest.NewServer(processor)
@@ -240,25 +240,27 @@ func testShop(t *testing.T, db sqlStore, path, bug string) string {
 		Count: func() retrytest.Counts {
 			return retrytest.Counts{"rows": count("rows"), "shipments": count("shipments"), "charged": processor.Charged()}
 		},
-		Want: shopEffects[path],
+		Want:      shopEffects[path],
+		MaxFaults: maxFaults,
 	})
 	return recorder.report
 }
 
-// testPlantedBugs runs its cases in sequence, because they count rows in one table.
-func testPlantedBugs(t *testing.T, db sqlStore) {
+// testPlantedBugs runs its cases in sequence, because they count rows in one table. The shop without
+// a bug must pass every sequence of up to maxFaults faults.
+func testPlantedBugs(t *testing.T, db sqlStore, maxFaults int) {
 	t.Helper()
 	_, err := db.Pool().ExecContext(t.Context(), "CREATE TABLE effects (kind text)")
 	check(t, err)
 
 	for path := range shopEffects {
-		if report := testShop(t, db, path, ""); report != "" {
+		if report := testShop(t, db, path, "", maxFaults); report != "" {
 			t.Errorf("%s without a bug: %s", path, report)
 		}
 	}
 
 	for _, bug := range plantedBugs {
-		report := testShop(t, db, bug.path, bug.name)
+		report := testShop(t, db, bug.path, bug.name, 2)
 		t.Logf("%s:\n%s", bug.name, report)
 		if !strings.Contains(report, bug.report) || strings.Count(report, "<--") > bug.faults {
 			t.Errorf("%s: want %s after at most %d faults", bug.name, bug.report, bug.faults)
@@ -275,7 +277,7 @@ func TestPlantedBugs_CaughtOnPostgres(t *testing.T) {
 	check(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 
-	testPlantedBugs(t, db)
+	testPlantedBugs(t, db, 1) // the tests of the real service try pairs of faults on PostgreSQL
 }
 
 func TestPlantedBugs_CaughtOnSQLite(t *testing.T) {
@@ -288,5 +290,5 @@ func TestPlantedBugs_CaughtOnSQLite(t *testing.T) {
 	check(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 
-	testPlantedBugs(t, db)
+	testPlantedBugs(t, db, 2)
 }

@@ -1,6 +1,7 @@
 package story
 
 import (
+	"iter"
 	"slices"
 	"sync"
 	"testing"
@@ -32,28 +33,39 @@ var defaultResults = sync.OnceValues(func() ([]Result, error) {
 	return all, err
 })
 
-// otherOutcomes returns the results of all other branches, and of s with each perturbation.
-func otherOutcomes(t *testing.T, s scenario) []Result {
+// otherOutcomes returns the results of all other branches, and then of s with each perturbation, until
+// those are enough.
+func otherOutcomes(t *testing.T, s scenario, enough func() bool) iter.Seq[Result] {
 	t.Helper()
 	all, err := defaultResults()
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	out := slices.DeleteFunc(slices.Clone(all), func(r Result) bool { return r.ID == s.id })
-	for _, set := range perturbations {
-		p, err := s.params([]string{set})
-		if err != nil {
-			continue // violates a constraint of this branch
+	return func(yield func(Result) bool) {
+		for _, r := range all {
+			if r.ID != s.id && !yield(r) {
+				return
+			}
 		}
-		r, err := s.run(p)
-		if err != nil {
-			t.Fatal(err)
-		}
-		out = append(out, r)
-	}
 
-	return out
+		for _, set := range perturbations {
+			if enough() {
+				return
+			}
+			p, err := s.params([]string{set})
+			if err != nil {
+				continue // violates a constraint of this branch
+			}
+			r, err := s.run(p)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !yield(r) {
+				return
+			}
+		}
+	}
 }
 
 // Each branch's expectations are applied to outcomes that differ from its own. Every
@@ -78,8 +90,12 @@ func TestExpectations_EachCanFail(t *testing.T) {
 			}
 
 			s.verify(p, &own)
-			var caught []string
-			for _, r := range otherOutcomes(t, s) {
+			uncaught := map[string]string{}
+			for _, c := range own.Checks {
+				uncaught[c.What] = c.Want
+			}
+
+			for r := range otherOutcomes(t, s, func() bool { return len(uncaught) == 0 }) {
 				id := r.ID
 				s.verify(p, &r)
 				if id != s.id && r.OK {
@@ -87,15 +103,13 @@ func TestExpectations_EachCanFail(t *testing.T) {
 				}
 				for _, c := range r.Checks {
 					if !c.OK {
-						caught = append(caught, c.What)
+						delete(uncaught, c.What)
 					}
 				}
 			}
 
-			for _, c := range own.Checks {
-				if !slices.Contains(caught, c.What) {
-					t.Errorf("expectation never fails: %s: %s", c.What, c.Want)
-				}
+			for what, want := range uncaught {
+				t.Errorf("expectation never fails: %s: %s", what, want)
 			}
 		})
 	}
