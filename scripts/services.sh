@@ -90,7 +90,11 @@ cleanup() {
   for ((i = ${#clusters[@]} - 1; i >= 0; i--)); do
     as_server "$pg_bin/pg_ctl" stop -D "${clusters[i]}" -m immediate -t 30 >/dev/null 2>&1
   done
-  [[ -z $dir ]] || rm -rf "$dir"
+  if [[ -n $dir ]]; then
+    # A long run leaves many database files, and each deletion waits for the disk.
+    find "$dir" -type f -print0 | xargs -0 -n 200 -P 32 rm -f
+    rm -rf "$dir"
+  fi
   exit "$rc"
 }
 
