@@ -152,6 +152,7 @@ func (w *world) failOver(f fault, running *request) {
 		}
 		w.lostCommits = true
 	}
+	w.moveLost = w.moveLost || len(w.log) < w.movedAt
 	hadFailed := before == retrytype.StateFailed || before == retrytype.StateVoid || before == retrytype.StateCanceled
 	w.failureErased = w.failureErased || hadFailed && w.record().State != before
 
@@ -269,7 +270,12 @@ func (w *world) operate(action string) {
 	if slices.Contains([]admin.Kind{admin.Retry, admin.CallAgain}, command.Kind) {
 		w.hastenedAt = append(w.hastenedAt, version)
 	}
+	if command.Kind == admin.Moved {
+		w.movedAt, w.moveLost = len(w.log), false
+	}
 	if command.Kind == admin.Restored {
+		w.moveLost = false
+
 		// A PENDING record shows no due time, but the clock then advances only towards its takeover.
 		rec, now := w.record(), w.clock.Now()
 		w.restoredLate = rec.UpdatedAt.Before(now) && rec.NextAttemptAt.Before(now)

@@ -171,6 +171,30 @@ func TestFaults_FormerHarmStaysFixed(t *testing.T) {
 	}
 }
 
+// The oracle must still demand an end if the failover has kept the statement.
+func TestMove_NeedsAnOperatorOnlyIfItsStatementIsLost(t *testing.T) {
+	t.Parallel()
+	runs := map[bool]int{}
+	e := only([]fault{failover + "=1", operator + "=moved", failover})
+	e.observe = func(w *world, _ []sequence) {
+		if w.inert || w.had[failover] < 2 || w.record().State == "" {
+			return
+		}
+		runs[w.moveLost]++
+		if !w.moveLost && w.mayNeedOperator() {
+			t.Errorf("%s may need an operator", w.sequence)
+		}
+	}
+
+	for _, harm := range e.run(parseSetting("upto-lag-ensure")).harms {
+		story, _ := report(harm.shortest)
+		t.Error(story)
+	}
+	if runs[true] == 0 || runs[false] == 0 {
+		t.Errorf("the statement was lost in %d runs, and kept in %d", runs[true], runs[false])
+	}
+}
+
 // only returns an exploration of the given faults, in that order, at any points.
 func only(faults []fault) *exploration {
 	wants := func(s sequence) bool {

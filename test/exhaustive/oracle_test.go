@@ -91,6 +91,9 @@ type history struct {
 	failureErased  bool       // a failover has undone the end of a failed record
 	restoredLate   bool       // an operator has recorded a restore after the work had become due
 
+	movedAt  int  // the number of commits, once an operator has explained the latest move
+	moveLost bool // a failover has erased that statement, and no other has replaced it
+
 	acting          admin.Kind // the operator's running action, until it has written the record
 	givenUpAt       int        // the version of the record with which an operator has given up, while that holds
 	calledAfterStop bool       // by an attempt that began after that

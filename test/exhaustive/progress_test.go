@@ -188,6 +188,8 @@ func (w *world) mayNeedOperator() bool {
 		return false
 	case keptRejection && !w.everHad(func(r release) bool { return r.search == noSearch }):
 		return false // empty searches confirm it
+	case w.mayDuplicateOriginal():
+		return true
 	case w.had[outage] > 0: // it outlasts the window and the extra calls
 		return true
 	case !w.everHad(func(r release) bool { return r.search != withLag }):
@@ -201,6 +203,12 @@ func (w *world) mayNeedOperator() bool {
 		return doubts+w.stalls() >= copies || copyWasDue
 	}
 	return true
+}
+
+// mayDuplicateOriginal reports whether the tables look like a copy, whose original may make the same call.
+// Within its window, the provider would deduplicate that.
+func (w *world) mayDuplicateOriginal() bool {
+	return w.moveLost && (w.setting.repeat != within || w.pastWindow())
 }
 
 func (w *world) pastDeadline() bool {
