@@ -99,3 +99,18 @@ func TestOracle_AcceptsALostOutcomeOnlyFromAnUnawareCache(t *testing.T) {
 		}
 	}
 }
+
+// The operator never learns that a queued "call again" is done, but its call shows that.
+func TestOracle_RejectsAFailureAfterTheCallThatWasQueued(t *testing.T) {
+	t.Parallel()
+	queued := facts{
+		decisions: []*decision{{at: time.Unix(100, 0), reopens: true}},
+		calls:     []call{{began: time.Unix(90, 0)}, {began: time.Unix(110, 0)}},
+	}
+
+	for sentAt, want := range map[int64]bool{105: true, 115: false} {
+		if got := queued.reopenedAfter(response{sentAt: time.Unix(sentAt, 0)}); got != want {
+			t.Errorf("sent at %d: got %v, want %v", sentAt, got, want)
+		}
+	}
+}

@@ -50,7 +50,9 @@ func (f facts) calledAgain() (times int) {
 // back only after the request of r was sent.
 func (f facts) reopenedAfter(r response) bool {
 	return slices.ContainsFunc(f.decisions, func(d *decision) bool {
-		return d.reopens && (d.doneAt.IsZero() || !r.sentAt.After(d.doneAt))
+		reportedDone := !d.doneAt.IsZero() && r.sentAt.After(d.doneAt)
+		called := slices.ContainsFunc(f.calls, func(c call) bool { return c.began.After(d.at) && c.began.Before(r.sentAt) })
+		return d.reopens && !reportedDone && !called
 	})
 }
 
