@@ -5,6 +5,7 @@ package scenarios
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"runtime"
 	"slices"
 	"strings"
@@ -214,14 +215,16 @@ func TestCatalog_FurtherTypesAddLittleToAWantedEvent(t *testing.T) {
 		a.Must(a.PublishInTx(nil, series("type0", "types", catalogSize+1-types)...))
 		a.Drain()
 
-		const events = 20
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		for range events {
+		// A pool that is refilled, or a table that grows, adds megabytes to a few of the events.
+		least := int64(math.MaxInt64)
+		for range 20 {
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
 			publishTypes(a, "type", 1)
+			runtime.ReadMemStats(&after)
+			least = min(least, int64(after.TotalAlloc-before.TotalAlloc))
 		}
-		runtime.ReadMemStats(&after)
-		return int64(after.TotalAlloc-before.TotalAlloc) / events
+		return least
 	}
 
 	const noise = 15 << 10
