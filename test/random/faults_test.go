@@ -134,10 +134,7 @@ func (w *world) loseCommits() {
 	// A backup is most interesting in the middle of some work.
 	time.Sleep(time.Second)
 	for range 1 + w.rand.IntN(4) {
-		select {
-		case <-w.database.committed:
-		case <-time.After(5 * time.Second):
-		}
+		w.awaitCommit()
 	}
 	synctest.Wait()
 	backup, takenAt := w.backUp(), time.Now()
@@ -148,6 +145,8 @@ func (w *world) loseCommits() {
 	if w.has(restores) {
 		w.killAll()
 		time.Sleep(90 * time.Second)
+	} else if w.chance(50) {
+		w.awaitCommit() // a replica that has just written is about to read the result
 	}
 
 	synctest.Wait()
@@ -191,6 +190,14 @@ func (w *world) loseCommits() {
 		if status == admin.Done && !w.has(restoreCheck, failover, switchover) {
 			w.violate(unfounded, nil, "nothing-lost has overruled a recorded restore")
 		}
+	}
+}
+
+// awaitCommit returns when a replica's next commit is on its way back to it, or after five seconds.
+func (w *world) awaitCommit() {
+	select {
+	case <-w.database.committed:
+	case <-time.After(5 * time.Second):
 	}
 }
 
