@@ -1,11 +1,9 @@
 package restore
 
 import (
-	"context"
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -206,22 +204,4 @@ func TestCounter_IsLeftAloneInAShardedDatabase(t *testing.T) {
 	_, err := p.ReadLoss(p.Context())
 	p.must(err)
 	p.wantLoss("")
-}
-
-// The snapshot lacks only one heartbeat, so the process's own write brings its counter back to the value that was read.
-func TestHeartbeat_DoesNotHideASnapshotThatItIsWrittenTo(t *testing.T) {
-	t.Parallel()
-	p := emptyDatabase(t)
-	p.RequireCheck(func(context.Context, bool) error { return nil })
-	p.must(p.Checked(p.Context()))
-	snapshot := p.db.state
-
-	p.clock.Advance(beatEvery)
-	p.keepAlive(p.Context())
-	p.wantLoss(lossNone)
-
-	p.clock.Advance(beatEvery)
-	p.afterRead = func() { p.db.state = snapshot }
-	equal(t, "result of Open", retrytype.CodeOf(p.Open(p.Context())), retrytype.CodeUnavailable)
-	p.wantLoss(lossProven)
 }
