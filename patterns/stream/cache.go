@@ -1,0 +1,90 @@
+package stream
+
+// This file keeps the results in memory between checkpoints.
+
+import (
+	"context"
+	"maps"
+	"time"
+)
+
+// cell is one result row cached in memory, with flags that track whether its changes have reached
+// the results table and a checkpoint.
+type cell[R any] struct {
+	saved[R]
+	unwritten, unsaved, published bool
+
+	// markedAt is when this process last marked the row for a recount, or zero.
+	markedAt time.Time
+}
+
+// cell returns the cached result for key. If there is none, it caches an empty one and appends it
+// to missing, the list of results that the caller must load.
+func (j *Job[R, E]) cell(key R, missing []*cell[R]) (*cell[R], []*cell[R]) {
+	c := j.rows[key]
+	if c == nil {
+		c = &cell[R]{saved: saved[R]{job: j.config.Job, row: key}}
+		j.rows[key] = c
+		missing = append(missing, c)
+	}
+	return c, missing
+}
+
+// load fills the given cache entries with their result rows as of the last checkpoint. After an
+// error, the job discards its in-memory state and restarts from the checkpoint.
+func (j *Job[R, E]) load(ctx context.Context, cells []*cell[R]) error {
+	if len(cells) == 0 {
+		return nil
+	}
+
+	t := j.program.Tables
+	keys := make([]R, len(cells))
+	for i, c := range cells {
+		keys[i] = c.row
+	}
+
+	found, err := t.read(ctx, j.db, t.state.Schema, j.config.Job, keys)
+	if err != nil {
+		j.running = false
+		return err
+	}
+
+	for i, r := range found {
+		if r != nil {
+			cells[i].saved = *t.state.Decode(j.db.ID(), r)
+		}
+	}
+	return nil
+}
+
+// changed queues a modified result for both the next write to the results table and the next
+// checkpoint.
+func (j *Job[R, E]) changed(c *cell[R]) {
+	if !c.unwritten {
+		c.unwritten = true
+		j.unwritten = append(j.unwritten, c)
+	}
+	j.markUnsaved(c)
+}
+
+func (j *Job[R, E]) markUnsaved(c *cell[R]) {
+	if !c.unsaved {
+		c.unsaved = true
+		j.unsaved = append(j.unsaved, c)
+	}
+}
+
+// maxRows is the number of result rows in memory above which a checkpoint empties the cache. Rows
+// are reloaded from the checkpoint as needed.
+const maxRows = 100_000
+
+// evict empties the cache if it is too large. It requires that a checkpoint has saved every result.
+func (j *Job[R, E]) evict(now time.Time) {
+	if len(j.rows) <= maxRows {
+		return
+	}
+
+	// Only the cache knows that a row was marked recently, so those rows stay.
+	until := now.Add(-indexLag)
+	maps.DeleteFunc(j.rows, func(_ R, c *cell[R]) bool { return !c.markedAt.After(until) })
+}
