@@ -71,3 +71,23 @@ func TestJob_AHeartbeatAdvancesTheWatermark(t *testing.T) {
 		}
 	}
 }
+
+// A source may have set At before its decoding failed, so that time can be wrong.
+func TestJob_AnUndecodedEventDoesNotAdvanceTheWatermark(t *testing.T) {
+	t.Parallel()
+	for name, undecoded := range map[string]event{
+		"an error": {ID: "e1", At: now, Err: errors.New("bad amount")},
+		"no ID":    {At: now, Data: sale{Merchant: "m1", Amount: 100}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newFixture(t)
+			backlog := event{ID: "e2", At: now.Add(-24 * time.Hour), Data: sale{Merchant: "m1", Amount: 1}}
+			w.log.events = []event{undecoded, backlog}
+			w.run(3 * time.Second)
+
+			w.wantObserved(stream.ObservedLate, 0)
+			w.want("m1 2026-12-22 USD 1 1")
+		})
+	}
+}
