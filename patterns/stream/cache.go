@@ -12,6 +12,8 @@ import (
 // the results table and a checkpoint.
 type cell[R any] struct {
 	saved[R]
+	key R // the row with only its key fields, as the database returns them
+
 	unwritten, unsaved, published bool
 
 	// markedAt is when this process last marked the row for a recount, or zero.
@@ -21,12 +23,16 @@ type cell[R any] struct {
 // cell returns the cached result for key. If there is none, it caches an empty one and appends it
 // to missing, the list of results that the caller must load.
 func (j *Job[R, E]) cell(key R, missing []*cell[R]) (*cell[R], []*cell[R]) {
-	c := j.rows[key]
+	// Keys that differ in Go, such as one time in two locations, can be the same key in the database.
+	stored := j.program.Tables.empty(key)
+	c := j.rows[stored]
 	if c == nil {
-		c = &cell[R]{saved: saved[R]{job: j.config.Job, row: key}}
-		j.rows[key] = c
+		c = &cell[R]{key: stored, saved: saved[R]{job: j.config.Job, row: key}}
+		j.rows[stored] = c
 		missing = append(missing, c)
 	}
+
+	j.rows[key] = c // so that the next event with this key needs no conversion
 	return c, missing
 }
 
@@ -84,7 +90,8 @@ func (j *Job[R, E]) evict(now time.Time) {
 		return
 	}
 
-	// Only the cache knows that a row was marked recently, so those rows stay.
+	// Only the cache knows that a row was marked recently, so those rows stay. The other forms of
+	// their keys do not, because each event can bring a new one.
 	until := now.Add(-indexLag)
-	maps.DeleteFunc(j.rows, func(_ R, c *cell[R]) bool { return !c.markedAt.After(until) })
+	maps.DeleteFunc(j.rows, func(key R, c *cell[R]) bool { return key != c.key || !c.markedAt.After(until) })
 }
