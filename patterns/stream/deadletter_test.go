@@ -91,3 +91,31 @@ func TestJob_AnUndecodedEventDoesNotAdvanceTheWatermark(t *testing.T) {
 		})
 	}
 }
+
+// acceptTips is the Row of a release that cures the dead letters of tips.
+func acceptTips(s sale) (total, error) { return program.Row(sale{Merchant: s.Merchant}) }
+
+func TestJob_ARetriedLetterMarksItsResult(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.log.events = []event{
+		{ID: "e1", At: now, Data: sale{"m1", 1, ""}},
+		{ID: "tip", At: now, Data: sale{"m1", 1, "tip"}},
+		{ID: "late", At: now.Add(-3 * time.Hour), Data: sale{"m1", 1, ""}},
+	}
+	w.run(3 * time.Second)
+	w.clock.Advance(time.Minute)
+	w.recount() // it includes the tip
+	w.run(3 * time.Second)
+	w.wantSaved("m1", 3, "3", true)
+
+	w.program.Row = acceptTips
+	w.restart()
+	w.run(3 * time.Second)
+	w.wantSaved("m1", 4, "3", false)
+
+	w.clock.Advance(time.Minute)
+	w.recount()
+	w.run(3 * time.Second)
+	w.wantSaved("m1", 3, "3", true)
+}
