@@ -18,6 +18,9 @@ type cell[R any] struct {
 
 	// markedAt is when this process last marked the row for a recount, or zero.
 	markedAt time.Time
+
+	// fingerprint is the default fingerprint of the row's events, or zero until it is first needed.
+	fingerprint uint32
 }
 
 // cell returns the cached result for key. If there is none, it caches an empty one and appends it

@@ -119,3 +119,38 @@ func TestJob_ARetriedLetterMarksItsResult(t *testing.T) {
 	w.run(3 * time.Second)
 	w.wantSaved("m1", 3, "3", true)
 }
+
+func TestJob_LettersWithOneIDCountOnceInEachResult(t *testing.T) {
+	t.Parallel()
+	late := now.Add(-3 * time.Hour)
+	for name, test := range map[string]struct {
+		at     time.Time
+		sales  []sale
+		m1, m2 int64
+	}{
+		"late, for two merchants": {at: late, sales: []sale{{"m1", 1, "tip"}, {"m2", 1, "tip"}}, m1: 1, m2: 1},
+		"late, in two attempts":   {at: late, sales: []sale{{"m1", 1, "tip 1"}, {"m1", 1, "tip 2"}, {"m2", 1, "tip"}}, m1: 1, m2: 1},
+		// A known ID leaves the event to the recount.
+		"for two merchants":    {at: now, sales: []sale{{"m1", 1, "tip"}, {"m2", 1, "tip"}}, m1: 1},
+		"after a counted copy": {at: now, sales: []sale{{"m1", 1, ""}, {"m1", 1, "tip"}, {"m2", 1, "tip"}}, m1: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newFixture(t)
+			w.program.Fingerprint = nil
+			w.log.events = []event{{At: now}}
+			for _, s := range test.sales {
+				w.log.events = append(w.log.events, event{ID: "e1", At: test.at, Data: s})
+			}
+			w.restart()
+			w.run(3 * time.Second)
+
+			w.program.Row = acceptTips
+			w.restart()
+			w.run(3 * time.Second)
+			w.wantLetters(0)
+			w.wantSaved("m1", test.m1, w.job.Position(), false)
+			w.wantSaved("m2", test.m2, w.job.Position(), false)
+		})
+	}
+}
