@@ -21,7 +21,7 @@ const (
 // key. It leaves out the event's time and other data, because a redelivery often changes those.
 //
 // Checkpoints store fingerprints, so a change of the algorithm causes needless recounts.
-func (j *Job[R, E]) fingerprint(data *E, t *touched[R]) uint32 {
+func (j *Job[R, E]) fingerprint(data *E, t *touched[R, E]) uint32 {
 	switch {
 	case j.program.Fingerprint != nil:
 		return j.program.Fingerprint(*data)
