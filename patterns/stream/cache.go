@@ -90,12 +90,8 @@ func (j *Job[R, E]) markUnsaved(c *cell[R, E]) {
 // are reloaded from the checkpoint as needed.
 const maxRows = 100_000
 
-// evict empties the cache if it is too large. It requires that a checkpoint has saved every result.
+// evict empties the cache. It requires that a checkpoint has saved every result.
 func (j *Job[R, E]) evict(now time.Time) {
-	if len(j.rows) <= maxRows {
-		return
-	}
-
 	// Only the cache knows that a row was marked recently or is being recounted, so those rows stay. The
 	// other forms of their keys do not, because each event can bring a new one.
 	maps.DeleteFunc(j.rows, func(key R, c *cell[R, E]) bool {
