@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -318,5 +320,35 @@ func TestSource_PassesTheMarkersOfTransactions(t *testing.T) {
 		transact(kgo.TryCommit)
 		c.restart()
 		c.runTo(4, 9)
+	})
+}
+
+func TestOffsets_ListsOnlyTheTopicsPartitions(t *testing.T) {
+	t.Parallel()
+	for position, want := range map[stream.Position]map[int32]int64{
+		"":                       {},
+		"0:12,1:7":               {0: 12, 1: 7},
+		"0:12,1:0,2147483647:99": {0: 12, 1: 0},
+	} {
+		if got, err := kafkastream.Offsets(position); err != nil || !maps.Equal(got, want) {
+			t.Errorf("%q: got %v, %v, want %v", position, got, err, want)
+		}
+	}
+}
+
+func FuzzOffsets(f *testing.F) {
+	for _, position := range []string{"0:12,2147483647:99", "12", "0:-1", "-1:0", "2147483648:0", "a:b"} {
+		f.Add(position)
+	}
+	f.Fuzz(func(t *testing.T, position string) {
+		offsets, err := kafkastream.Offsets(stream.Position(position))
+		if err != nil && retrytype.CodeOf(err) != retrytype.CodeInvalid {
+			t.Errorf("got %v, want CodeInvalid", err)
+		}
+		for n, offset := range offsets {
+			if n < 0 || n == math.MaxInt32 || offset < 0 {
+				t.Errorf("got the offset %d of partition %d", offset, n)
+			}
+		}
 	})
 }
