@@ -25,5 +25,5 @@ func ExampleNewSource() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer source.Close() // pass source to stream.New, and close it after the job
+	defer source.Close() // pass source to stream.Register, and close it after Client.Run
 }
