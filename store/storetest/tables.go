@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/rowsort"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -125,7 +126,7 @@ func (fx *fixture) checkRoundTrip(t *store.Schema, rows []store.Row) {
 // deletes expired rows itself, as DynamoDB's TTL does, omits them from the table's expiry index; see
 // [store.Table.Disposable]. The suite recognizes such a driver by store.Metered.
 func (fx *fixture) leavesToTTL(t *store.Schema, index string, r store.Row) bool {
-	_, metered := fx.DB.(store.Metered)
+	_, metered := core.As[store.Metered](fx.DB)
 	_, disposable := t.DisposableAt(r)
 	return metered && disposable && index == t.Expiry.Index
 }

@@ -62,8 +62,6 @@ type watchedDB[T any] struct {
 	timedOut atomic.Pointer[error]
 }
 
-func (w *watchedDB[T]) Unwrap() any { return w.Transactor }
-
 func (w *watchedDB[T]) Update(ctx context.Context, op store.Op) error {
 	if op.Wait == store.ShortWait { // background work that is meant to give up
 		return w.Transactor.Update(ctx, op)

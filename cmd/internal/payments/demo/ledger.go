@@ -16,9 +16,6 @@ type ledger struct {
 	in *Injector
 }
 
-// Unwrap lets the library find the driver's optional methods.
-func (l ledger) Unwrap() any { return l.DB }
-
 // Update applies op. If op commits the outcome of a payment that has the ledger fault, it returns an
 // error once although the commit succeeded, as if the acknowledgement had been lost.
 func (l ledger) Update(ctx context.Context, op store.Op) error {

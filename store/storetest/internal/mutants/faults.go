@@ -180,6 +180,8 @@ func mutateKeys(f func(string) string) func(*driver) {
 }
 
 var readFaults = []fault{
+	{"hidden-lineage", "a wrapper would hide the driver's failovers", "Underlying_HasOptionalMethods",
+		func(d *driver) { d.underlying = func(*driver) any { return nil } }},
 	{"stale", "Read returns stale rows from a cache", "Delete_RemovesRow",
 		func(d *driver) {
 			cached := staleCache()
