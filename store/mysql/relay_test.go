@@ -55,12 +55,10 @@ func TestRelay_IsNotBlockedByOpenTransaction(t *testing.T) {
 
 func TestRelay_DeletesItsEventsWithSafeUpdates(t *testing.T) {
 	t.Parallel()
-	config, err := driver.ParseDSN(newDSN(t))
-	txtest.Must(t, err)
-	config.Params = map[string]string{"sql_safe_updates": "1"}
-	handle := connect(t, config.FormatDSN())
-	handle.SetMaxOpenConns(2)
+	handle := connect(t, newDSN(t))
 	s := newStore(t, handle, mysql.Config{})
+	handle.SetMaxOpenConns(1)
+	execute(t, handle, "SET SESSION sql_safe_updates = 1") // after the store has read its settings
 	execute(t, handle, "CREATE TABLE carts (id int PRIMARY KEY, note text)", "INSERT INTO carts VALUES (1, '')")
 
 	client, err := retryproof.New(s, retryproof.Config{Service: "shop", Queue: acceptAll{}})
