@@ -18,7 +18,8 @@ type Provider interface {
 	// operator can send it again. Any other error is an unknown outcome.
 	//
 	// An error that wraps push.ErrGone ends the message without an operator, and unregisters the
-	// device. Never use it for a response that the sender's own settings could cause.
+	// device unless it has registered again. Never use it for a response that the sender's own settings
+	// could cause.
 	Send(ctx context.Context, n push.Notification) (push.Receipt, error)
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -64,6 +65,49 @@ func TestDevices_AddressThatChangesDuringSendIsUsed(t *testing.T) {
 		w.pass(time.Minute)
 		w.wantAccepted(p, "new")
 	})
+}
+
+func TestDevices_RegistrationDuringSendStays(t *testing.T) {
+	simulate(t, func(w *world) {
+		p := &provider{fault: func(_ string, call int) error {
+			if call > 1 {
+				return nil
+			}
+			w.register("ann", "phone", "a1")
+			return errGone
+		}}
+		w.start(through(notify.Channel{Provider: p}))
+		w.register("ann", "phone", "a1")
+		w.pass(time.Second)
+		w.add(message("ann", "e1"))
+		w.pass(time.Minute)
+		w.wantAccepted(p, "a1")
+	})
+}
+
+func TestDevices_RegistrationAfterTheProvidersTimeStays(t *testing.T) {
+	for name, test := range map[string]struct {
+		goneAfter time.Duration // from the registration
+		accepted  []string
+	}{
+		"gone before it": {-time.Hour, []string{"a1"}},
+		"gone after it":  {time.Second, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(w *world) {
+				p := failing(1, core.GoneSince{At: time.Now().Add(test.goneAfter), Err: errGone})
+				w.start(through(notify.Channel{Provider: p}))
+				w.register("ann", "phone", "a1")
+				w.pass(time.Minute)
+
+				for _, event := range []string{"e1", "e2"} {
+					w.add(message("ann", event))
+					w.pass(time.Minute)
+				}
+				w.wantAccepted(p, test.accepted...)
+			})
+		})
+	}
 }
 
 func TestRegister_HidesWaitingMessagesFromTheNextOwner(t *testing.T) {

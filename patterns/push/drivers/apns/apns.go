@@ -16,6 +16,7 @@ import (
 	"github.com/sideshow/apns2/payload"
 	"github.com/sideshow/apns2/token"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -128,7 +129,11 @@ func (c *Client) classify(resp *apns2.Response) error {
 	// Only Unregistered proves that the device is gone. BadDeviceToken does not: every device gets it
 	// if the client uses the wrong environment (sandbox or production).
 	case apns2.ReasonUnregistered:
-		return push.GoneError(resp.StatusCode, resp.Reason)
+		gone := push.GoneError(resp.StatusCode, resp.Reason)
+		if !resp.Timestamp.IsZero() { // an app that has registered the token since then is installed again
+			gone.Err = core.GoneSince{At: resp.Timestamp.Time, Err: gone.Err}
+		}
+		return gone
 	case apns2.ReasonBadTopic, apns2.ReasonMissingTopic, apns2.ReasonTopicDisallowed, apns2.ReasonIdleTimeout,
 		apns2.ReasonDeviceTokenNotForTopic: // with a wrong topic, every valid device gets this
 		out.Outcome, out.Code = retrytype.NotDone, retrytype.CodeUnavailable

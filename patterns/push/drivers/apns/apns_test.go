@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/drivers/apns"
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
@@ -96,6 +97,17 @@ func TestSend_RefreshesExpiredToken(t *testing.T) {
 
 	if seen[0] == seen[1] || seen[1] != seen[2] {
 		t.Error("want exactly one token refresh")
+	}
+}
+
+func TestSend_ReportsSinceWhenATokenIsGone(t *testing.T) {
+	t.Parallel()
+	s := pushtest.NewServer(t, provider())
+	s.Reject(pushtest.Response{Status: 410, Body: `{"reason":"Unregistered","timestamp":1800000000000}`})
+
+	_, err := open(t, s.Server).Send(t.Context(), push.Notification{To: pushtest.IPhone, Title: "Paid"})
+	if gone, _ := errors.AsType[core.GoneSince](err); !errors.Is(err, push.ErrGone) || gone.At.Unix() != 1_800_000_000 {
+		t.Errorf("got %v since %v, want ErrGone since the response's timestamp", err, gone.At)
 	}
 }
 
