@@ -32,12 +32,15 @@ type server struct {
 
 func newServer(t *testing.T, options ...func(*smtpserver.Server)) *server {
 	t.Helper()
-	s := &server{}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+	return serveOn(t, listener, options...)
+}
 
+func serveOn(t *testing.T, listener net.Listener, options ...func(*smtpserver.Server)) *server {
+	s := &server{}
 	inner := smtpserver.NewServer(smtpserver.BackendFunc(func(c *smtpserver.Conn) (smtpserver.Session, error) {
 		return &session{s, c}, nil
 	}))
@@ -60,7 +63,13 @@ type session struct {
 func (*session) Reset()        {}
 func (*session) Logout() error { return nil }
 
-func (s *session) Mail(from string, _ *smtpserver.MailOptions) error { return s.checkSyntax(from) }
+// Mail rejects a client that has not greeted with a qualified name, as strict servers do.
+func (s *session) Mail(from string, _ *smtpserver.MailOptions) error {
+	if !strings.Contains(s.c.Hostname(), ".") {
+		return &smtpserver.SMTPError{Code: 504, EnhancedCode: smtpserver.EnhancedCode{5, 5, 2}, Message: "need a qualified name"}
+	}
+	return s.checkSyntax(from)
+}
 
 func (s *session) Rcpt(to string, _ *smtpserver.RcptOptions) error {
 	return cmp.Or(s.checkSyntax(to), s.s.onRcpt)
@@ -131,6 +140,20 @@ func TestSend_UsesStableMessageID(t *testing.T) {
 	text, _ := io.ReadAll(s.got[0].Body)
 	if !strings.Contains(string(text), "30,00 =E2=82=AC for order 42") {
 		t.Errorf("got %s, want the text", text)
+	}
+}
+
+func TestSend_ReachesAnIPv6Address(t *testing.T) {
+	t.Parallel()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// This address is the listener's, and works on a machine without IPv6 too.
+	url := strings.Replace(serveOn(t, listener).url, "127.0.0.1", "[::ffff:127.0.0.1]", 1)
+	if _, err := open(t, url).Send(t.Context(), receipt); err != nil {
+		t.Error(err)
 	}
 }
 
