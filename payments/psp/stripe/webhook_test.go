@@ -118,7 +118,12 @@ func TestWebhook_IgnoresUnrelatedEvents(t *testing.T) {
 		}
 	}
 
-	for _, body := range []string{``, `{}`, `x`, `{"id":"evt_1","type":"payment_intent.succeeded"}`} {
+	withObject := func(object string) string {
+		return `{"id":"evt_1","type":"payment_intent.succeeded","created":1,"data":{"object":` + object + `}}`
+	}
+	for _, body := range []string{
+		``, `{}`, `x`, `{"id":"evt_1","type":"payment_intent.succeeded"}`, withObject(`"pi_1"`), withObject(`[]`),
+	} {
 		header := http.Header{"Stripe-Signature": {emulator.Sign(webhookSecret, []byte(body), now)}}
 		_, err := c.Webhook([]byte(body), header, now)
 		wantError(t, body, err, retrytype.NotDone, retrytype.CodeInvalid)
