@@ -161,6 +161,24 @@ func TestTransformer_ReportsATopicThatItMayNotRead(t *testing.T) {
 	sameOnce(t, url, to, want)
 }
 
+func TestTransformer_ReportsAPartitionThatFailsBesideRecords(t *testing.T) {
+	t.Parallel()
+	url, broker := fake(t)
+	from, to, _ := input(t, url, 0)
+	tr := copying(t, url, from, to, from, pass)
+	producer := client(t, url, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for range 50 {
+		produce(t, producer, &kgo.Record{Topic: from, Partition: 0})
+	}
+
+	broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Partitions: []int32{1}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+	until(t, "a batch that also has the error", func() bool {
+		n, err := tr.RunOnce(t.Context())
+		produce(t, producer, &kgo.Record{Topic: from, Partition: 0})
+		return n > 0 && errors.Is(err, kerr.TopicAuthorizationFailed)
+	})
+}
+
 func TestTransformer_EndOfTheWaitIsNoError(t *testing.T) {
 	t.Parallel()
 	url, _ := fake(t)
