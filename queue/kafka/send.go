@@ -140,10 +140,8 @@ func encode(m queue.Message) (r *kgo.Record, size int) {
 	}
 	size = recordOverhead + len(r.Key) + len(r.Value)
 	binding.Encode(m, func(name, value string) {
-		if name != "ce_partitionkey" { // the record key carries it
-			r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
-			size += headerOverhead + len(name) + len(value)
-		}
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+		size += headerOverhead + len(name) + len(value)
 	})
 	return r, size
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // The NATS client takes a message with the header Status and no body for one of the server's own.
-var binding = broker.Binding{Prefix: "ce-", Escaped: true, Interpreted: []string{"Status"}}
+var binding = broker.Binding{Prefix: "ce-", Escaped: true, Interpreted: []string{"Status"}, ContentTypeAttribute: true}
 
 const (
 	// minAtomic and maxAtomic bound the number of messages in a JetStream atomic batch. A batch

@@ -27,6 +27,8 @@ type Binding struct {
 	// Interpreted holds the header names that have a meaning to the broker or its client, in exactly this
 	// case. A message's header with such a name is sent in lowercase.
 	Interpreted []string
+	// ContentTypeAttribute reports that "content-type" must also be sent as the attribute datacontenttype.
+	ContentTypeAttribute bool
 }
 
 // Encode calls set for each header that represents m.
@@ -49,6 +51,9 @@ func (b Binding) Encode(m queue.Message, set func(name, value string)) {
 	}
 
 	for name, value := range m.Headers {
+		if b.ContentTypeAttribute && strings.EqualFold(name, "content-type") {
+			attribute("datacontenttype", value)
+		}
 		if rest, ok := strings.CutPrefix(name, "ce-"); ok {
 			attribute(rest, value)
 		} else if slices.Contains(b.Interpreted, name) {

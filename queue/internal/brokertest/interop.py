@@ -35,6 +35,7 @@ def nats(url, topic):
 
         (message,) = await consumer.fetch(1, timeout=60)
         check("ce-", message.headers, message.data)
+        assert message.headers["ce-datacontenttype"] == "application/json", message.headers
         await stream.publish(f"{topic}.{GROUP}", BODY, headers=headers("ce-", "/python"))
         await connection.close()
 
@@ -50,7 +51,7 @@ def kafka(url, topic):
 
     record = next(consumer)
     check("ce_", {name: value.decode() for name, value in record.headers}, record.value)
-    assert record.key == GROUP.encode(), record.key
+    assert record.key == dict(record.headers)["ce_partitionkey"] == GROUP.encode(), record
 
     reply = [(name, value.encode()) for name, value in headers("ce_", "/python").items()]
     producer = KafkaProducer(bootstrap_servers=servers)
