@@ -1,6 +1,6 @@
-// Package retryconnect makes unary Connect methods idempotent over the Connect, gRPC and gRPC-Web
-// protocols. Clients send an Idempotency-Key header, and a duplicate receives the stored response
-// with "Idempotency-Replayed: true".
+// Package retryconnect makes the unary methods of a connect-go v1 server idempotent over the Connect, gRPC
+// and gRPC-Web protocols. Clients send an Idempotency-Key header, and a duplicate receives the stored
+// response with "Idempotency-Replayed: true". For connect-go v2, import contrib/connect2.
 //
 // Use [Tx] for methods that only write to the database, and [Do] in methods that call an external
 // service. Install panic recovery and authentication before the Tx interceptor. On a replay,
@@ -90,8 +90,8 @@ func Do[T, In, Reply, Out any](
 	return out, Error(err)
 }
 
-var errNoCall = retrytype.Reject(retrytype.CodePermanent,
-	"retryconnect: the context is not from a Connect RPC; pass the Connect handler's context", nil)
+var errNoCall = retrytype.Reject(retrytype.CodePermanent, "retryconnect: the context is not from an RPC of "+
+	"connect-go v1; pass the handler's context, or import contrib/connect2 for v2", nil)
 
 // Scope returns the idempotency key of the current RPC together with caller, which must be the
 // authenticated user or tenant ID. It leaves the endpoint to the operation, so that

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	retryconnect "github.com/retryproof/retryproof/contrib/connect"
+	retryconnect2 "github.com/retryproof/retryproof/contrib/connect2"
 	retrygrpc "github.com/retryproof/retryproof/contrib/grpc"
 	"github.com/retryproof/retryproof/examples/rpc/shop"
 	"github.com/retryproof/retryproof/retrytype"
@@ -29,7 +30,8 @@ func TestInterceptor_RequiresTheTableOfKeys(t *testing.T) {
 	}
 	_, grpcErr := retrygrpc.Tx(client, config)
 	_, connectErr := retryconnect.Tx(client, retryconnect.Config(config))
-	for _, err := range []error{grpcErr, connectErr} {
+	_, connect2Err := retryconnect2.Tx(client, retryconnect2.Config(config))
+	for _, err := range []error{grpcErr, connectErr, connect2Err} {
 		if retrytype.CodeOf(err) != retrytype.CodeMisconfigured || !strings.Contains(err.Error(), "store.FeatureKeys") {
 			t.Errorf("got %v, want a misconfiguration that names store.FeatureKeys", err)
 		}

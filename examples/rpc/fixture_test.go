@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"connectrpc.com/connect"
+	connect2 "connectrpc.com/connect/v2"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -85,7 +86,13 @@ func (o *orders) Place(ctx context.Context, order *shop.Order) (*shop.Receipt, e
 	publishErr := o.client.Publish(ctx, tx, retryproof.Event{Body: []byte(order.Item)})
 	id, err := o.run(ctx, order)
 
-	if call, ok := connect.CallInfoForHandlerContext(ctx); ok {
+	if call, ok := connect2.CallInfoForServerContext(ctx); ok {
+		call.ResponseHeader().Add("Order-Region", "eu")
+		call.ResponseHeader().Add("Session", "secret")
+		if s, ok := status.FromError(err); ok && err != nil {
+			err = connect2.NewError(connect2.Code(s.Code()), s.Message())
+		}
+	} else if call, ok := connect.CallInfoForHandlerContext(ctx); ok {
 		call.ResponseHeader().Add("Order-Region", "eu")
 		call.ResponseHeader().Add("Session", "secret")
 		if s, ok := status.FromError(err); ok && err != nil {
@@ -164,6 +171,14 @@ func each(t *testing.T, test func(t *testing.T, o *orders, call client)) {
 			test(t, o, overConnect(t, o, option))
 		})
 	}
+
+	for name, option := range connect2Protocols {
+		t.Run("connect2/"+name, func(t *testing.T) {
+			t.Parallel()
+			o := newOrders(t)
+			test(t, o, overConnect2(t, o, option))
+		})
+	}
 }
 
 func recoverPanics(ctx context.Context, in any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (_ any, err error) {
@@ -227,6 +242,17 @@ func overGRPC(t *testing.T, o *orders) client {
 	}
 }
 
+// serve starts an HTTP/2 server, which gRPC needs.
+func serve(t *testing.T, handler http.Handler) *httptest.Server {
+	t.Helper()
+	server := httptest.NewUnstartedServer(handler)
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	server.EnableHTTP2 = true
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	return server
+}
+
 func overConnect(t *testing.T, o *orders, protocol connect.ClientOption) client {
 	t.Helper()
 	option, err := rpc.ConnectOption(o.client, connect.UnaryInterceptorFunc(authenticateConnect))
@@ -237,11 +263,7 @@ func overConnect(t *testing.T, o *orders, protocol connect.ClientOption) client 
 	mux.Handle(service+"Pay", connect.NewUnaryHandlerSimple(service+"Pay", o.PayConnect, option))
 	mux.Handle(service+"Find", connect.NewUnaryHandlerSimple(service+"Find", o.Find, option))
 
-	server := httptest.NewUnstartedServer(mux)
-	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
-	server.EnableHTTP2 = true
-	server.StartTLS()
-	t.Cleanup(server.Close)
+	server := serve(t, mux)
 
 	return func(ctx context.Context, method, key string, order *shop.Order) result {
 		request := connect.NewRequest(order)

@@ -1,4 +1,4 @@
-// Package rpc shows idempotent methods on gRPC and Connect servers. Its tests exercise both adapters
+// Package rpc shows idempotent methods on gRPC and Connect servers. Its tests exercise each adapter
 // over every protocol that they support. The guide is
 // https://github.com/retryproof/retryproof/blob/main/docs/library/grpc.md.
 package rpc
@@ -48,7 +48,7 @@ func NewGRPCServer[Tx any](
 	return server, nil
 }
 
-// ConnectOption returns a Connect handler option that runs the Orders.Place RPC in a transaction,
+// ConnectOption returns a handler option of connect-go v1 that runs the Orders.Place RPC in a transaction,
 // once per idempotency key.
 func ConnectOption[Tx any](client *retryproof.Client[Tx], authenticate connect.Interceptor) (connect.Option, error) {
 	idempotent, err := retryconnect.Tx(client, retryconnect.Config{
@@ -86,7 +86,7 @@ func (p *Payments[Tx]) Pay(ctx context.Context, order *shop.Order) (*shop.Receip
 	return &shop.Receipt{Id: id, Item: purchase.Item}, nil
 }
 
-// PayConnect handles the Pay RPC over Connect. It charges for the order once per idempotency key.
+// PayConnect handles the Pay RPC with connect-go v1. It charges for the order once per idempotency key.
 func (p *Payments[Tx]) PayConnect(ctx context.Context, order *shop.Order) (*shop.Receipt, error) {
 	purchase := Purchase{Item: order.GetItem(), Quantity: order.GetQuantity()}
 	id, err := retryconnect.Do(ctx, p.Charge, userID(ctx), purchase)

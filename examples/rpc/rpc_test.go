@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	connect2 "connectrpc.com/connect/v2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	retryconnect "github.com/retryproof/retryproof/contrib/connect"
+	retryconnect2 "github.com/retryproof/retryproof/contrib/connect2"
 	retrygrpc "github.com/retryproof/retryproof/contrib/grpc"
 	"github.com/retryproof/retryproof/examples/rpc/shop"
 	"github.com/retryproof/retryproof/internal/engine"
@@ -322,6 +324,9 @@ func TestTx_InnerErrorIsNotTheKeyState(t *testing.T) {
 	each(t, func(t *testing.T, o *orders, call client) {
 		inner := &retrytype.Error{Code: retrytype.CodeResultExpired, Outcome: retrytype.Done}
 		o.work = func(ctx context.Context, _ *shop.Order) error {
+			if _, ok := connect2.CallInfoForServerContext(ctx); ok {
+				return retryconnect2.Error(inner)
+			}
 			if _, ok := connect.CallInfoForHandlerContext(ctx); ok {
 				return retryconnect.Error(inner)
 			}

@@ -10,15 +10,18 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// resolveMethods returns the response type of each unary RPC method that matches one of names. It
+// messageTypes are the types of a method's request and response.
+type messageTypes struct{ request, response protoreflect.MessageType }
+
+// resolveMethods returns the message types of each unary RPC method that matches one of names. It
 // rejects a name that matches nothing, since a typo would otherwise leave a method without
 // deduplication.
-func resolveMethods(names []string) (map[string]protoreflect.MessageType, error) {
+func resolveMethods(names []string) (map[string]*messageTypes, error) {
 	if len(names) == 0 {
 		return nil, errors.New("at least one RPC method to deduplicate must be listed")
 	}
 
-	responses := map[string]protoreflect.MessageType{}
+	resolved := map[string]*messageTypes{}
 	for _, name := range names {
 		methods := findMethods(name)
 		if len(methods) == 0 {
@@ -26,14 +29,15 @@ func resolveMethods(names []string) (map[string]protoreflect.MessageType, error)
 		}
 
 		for _, m := range methods {
-			response, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName())
-			if err != nil {
-				return nil, fmt.Errorf("find the protobuf response type of %s: %w", m.FullName(), err)
+			request, requestErr := protoregistry.GlobalTypes.FindMessageByName(m.Input().FullName())
+			response, responseErr := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName())
+			if err := errors.Join(requestErr, responseErr); err != nil {
+				return nil, fmt.Errorf("find the protobuf types of %s: %w", m.FullName(), err)
 			}
-			responses[fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())] = response
+			resolved[fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())] = &messageTypes{request, response}
 		}
 	}
-	return responses, nil
+	return resolved, nil
 }
 
 // findMethods returns the unary methods that name selects among those linked into the program.
