@@ -27,6 +27,17 @@ require_green_ci() {
   [[ $conclusion == success ]] || die "CI has not passed for $commit (${conclusion:-not started or not finished}); wait for a green run"
 }
 
+# require_patched_go rejects a Go whose standard library, which the binaries include, has known vulnerabilities.
+require_patched_go() {
+  local have minor patch
+  have=$(go env GOVERSION)
+  if [[ $have =~ ^go1\.([0-9]+)\.([0-9]+) ]]; then
+    minor=${BASH_REMATCH[1]} patch=${BASH_REMATCH[2]}
+    ((minor > 27 || minor == 27 && patch >= 3 || minor == 26 && patch >= 12)) && return
+  fi
+  die "the binaries would be built with $have; use Go 1.26.12, 1.27.3 or a later patch, as with GOTOOLCHAIN=go1.27.3"
+}
+
 try=no
 if [[ ${1:-} == --try ]]; then
   try=yes
@@ -41,6 +52,7 @@ version=${1:-}
   die "$version is already tagged; use the next version or, if it was never pushed, run: git tag -d \$(git tag --list $version '*/$version')"
 
 if [[ $try == no ]]; then
+  require_patched_go
   [[ $(git branch --show-current) == main ]] || die "releases are made from main"
   git fetch --quiet origin main
   [[ $(git rev-parse HEAD) == "$(git rev-parse FETCH_HEAD)" ]] || die "main differs from origin/main; push or pull first"

@@ -27,17 +27,22 @@ func TestReleaseScript_TagsOnlyAfterGreenCIAndBuild(t *testing.T) {
 		git -c user.name=Ann -c user.email=ann@example.com commit --quiet --message first
 		git remote add origin "$COPY"
 		gh() { [[ $* == *"--commit $(git rev-parse HEAD)"* ]] && echo "$CONCLUSION"; }
-		export -f gh
+		go() { if [[ $* == "env GOVERSION" ]]; then echo "$RELEASE_GO"; else command go "$@"; fi; }
+		export -f gh go
 		scripts/release.sh v0.1.0`
 
 	for _, test := range []struct {
-		name, conclusion, build string
-		want                    bool
+		name, conclusion, build, goVersion string
+		want                               bool
 	}{
-		{"green", "success", "true", true},
-		{"CI failed", "failure", "true", false},
-		{"CI not finished", "", "true", false},
-		{"build failed", "success", "false", false},
+		{"green", "success", "true", "go1.26.12", true},
+		{"green with Go 1.27", "success", "true", "go1.27.3", true},
+		{"CI failed", "failure", "true", "go1.26.12", false},
+		{"CI not finished", "", "true", "go1.26.12", false},
+		{"build failed", "success", "false", "go1.26.12", false},
+		{"unpatched Go 1.26", "success", "true", "go1.26.8", false},
+		{"unpatched Go 1.27", "success", "true", "go1.27.2", false},
+		{"release candidate", "success", "true", "go1.28rc1", false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -48,7 +53,8 @@ func TestReleaseScript_TagsOnlyAfterGreenCIAndBuild(t *testing.T) {
 			dir := t.TempDir()
 			command := exec.CommandContext(t.Context(), "bash", "-ec", release)
 			command.Dir = "../../.."
-			command.Env = append(os.Environ(), "COPY="+dir, "CONCLUSION="+test.conclusion, "BUILD="+test.build)
+			command.Env = append(os.Environ(),
+				"COPY="+dir, "CONCLUSION="+test.conclusion, "BUILD="+test.build, "RELEASE_GO="+test.goVersion)
 			output, err := command.CombinedOutput()
 			if (err == nil) != test.want {
 				t.Fatalf("got %v, want success: %t\n%s", err, test.want, output)
