@@ -58,7 +58,7 @@ func ParseKey(s string) (Key, error) {
 }
 
 // KeyFromHeader reads the key from the values of an Idempotency-Key header.
-// The IETF draft (draft-ietf-httpapi-idempotency-key-header-07) makes the value
+// The IETF draft (draft-ietf-httpapi-idempotency-key-header-09) makes the value
 // a quoted Structured Fields string (RFC 8941 §3.3.3); most clients in use send
 // it bare. Both forms are equivalent. Keys are case-sensitive, and surrounding whitespace is ignored.
 //

@@ -26,7 +26,7 @@ type experiment struct {
 }
 
 const (
-	draft          = "https://datatracker.ietf.org/doc/html/draft-ietf-httpapi-idempotency-key-header-07"
+	draft          = "https://datatracker.ietf.org/doc/html/draft-ietf-httpapi-idempotency-key-header-09"
 	stripeDoc      = "https://docs.stripe.com/api/idempotent_requests"
 	insertKeyFirst = "insert the idempotency key under a unique (caller, key) constraint before any side effect, " +
 		"and replay the stored response"
