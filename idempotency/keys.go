@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/extend"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/failing"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -127,9 +128,9 @@ func newRoutes(client *retryproof.Client[any], config Config) *routes {
 	require(config.MaxWait >= 0, "Config.MaxWait must not be negative")
 	require(!slices.Contains(config.PrivateHeaders, ""), "Config.PrivateHeaders contains an empty name")
 
-	config.MaxBody = cmp.Or(config.MaxBody, defaultMaxBytes)
+	config.MaxBody = min(cmp.Or(config.MaxBody, defaultMaxBytes), core.MaxBytes)
 	config.MaxResponse = cmp.Or(config.MaxResponse, defaultMaxBytes)
-	config.MaxWait = cmp.Or(config.MaxWait, defaultMaxWait)
+	config.MaxWait = min(cmp.Or(config.MaxWait, defaultMaxWait), core.MaxWait)
 
 	s := &server{
 		config:         config,

@@ -98,7 +98,7 @@ func New(system *payments.System, job *totals.Job, repairs *repair.Service, conf
 	case config.Regions != nil && (deps.Region == "" || config.Regions.Here != deps.Region):
 		return nil, errors.New("httpapi: Config.Regions.Here is required and must equal the system's Deps.Region")
 	}
-	config.MaxBody = cmp.Or(config.MaxBody, 64<<10)
+	config.MaxBody = min(cmp.Or(config.MaxBody, 64<<10), 1<<40) // so that adding to it cannot overflow
 
 	s := &Server{
 		config:   config,

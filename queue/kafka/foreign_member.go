@@ -31,7 +31,7 @@ func (m *member) foreignOptions(subscription string) []kgo.Opt {
 		kgo.OnOffsetsFetched(m.acquireForeign),
 		kgo.AdjustFetchOffsetsFn(m.seek),
 		kgo.OnPartitionsRevoked(m.drainRevoked),
-		kgo.RebalanceTimeout(session + m.q.cfg.Visibility),
+		kgo.RebalanceTimeout(min(session+m.q.cfg.Visibility, longestTimeout)),
 
 		// If Kafka loses the end of a log, do not go back to its start. The inbox does not know the
 		// records that the former consumer has handled.

@@ -81,7 +81,7 @@ func (c Config) withDefaults() Config {
 	c.Subject = cmp.Or(c.Subject, "retryproof.events")
 	c.Partitions = cmp.Or(c.Partitions, 16)
 	c.DedupWindow = cmp.Or(c.DedupWindow, 5*time.Minute)
-	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
+	c.Visibility = min(cmp.Or(c.Visibility, 30*time.Second), core.MaxWait)
 	c.Logger = clip.Logger(cmp.Or(c.Logger, slog.Default()))
 	return c
 }

@@ -68,7 +68,7 @@ func (c Config) withDefaults() Config {
 	c.Exchange = cmp.Or(c.Exchange, "retryproof.events")
 	c.Partitions = cmp.Or(c.Partitions, 4)
 	c.Prefetch = cmp.Or(c.Prefetch, 500)
-	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
+	c.Visibility = min(cmp.Or(c.Visibility, 30*time.Second), core.MaxWait)
 	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 1<<20)
 	c.Logger = clip.Logger(cmp.Or(c.Logger, slog.Default()))
 	return c
