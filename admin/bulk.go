@@ -240,8 +240,14 @@ func (b *button) add(t Request) {
 	if b.Kind == CallAgain && (!t.deadline.IsZero() || t.Job) {
 		b.warn("This lifts any deadline, so it also runs work that has expired.")
 	}
-	if b.Kind == Cancel {
-		b.describeCancel(t)
+	if b.Kind == Cancel && t.Undo {
+		b.Undos++
+	}
+	if b.Kind == Cancel && cancelsSaga(t) {
+		b.Label = "Cancel saga"
+		b.Question = "Cancel this saga? It is undone, unless a call without an undo has already taken effect."
+	} else if b.Kind == Cancel {
+		b.warn(cancelWarning(t))
 	}
 	if b.Kind == Retry && t.Early && t.SagaID != "" {
 		b.warn("A sleeping saga goes on with its next steps.")
@@ -260,21 +266,21 @@ func (b *button) add(t Request) {
 	}
 }
 
-// describeCancel adds what a cancel does to the target t.
-func (b *button) describeCancel(t Request) {
+// cancelsSaga reports whether the page of t cancels a whole saga.
+func cancelsSaga(t Request) bool { return t.Saga != nil && t.Saga.Status == step.Running }
+
+// cancelWarning returns what a cancel does to the target t, or "".
+func cancelWarning(t Request) string {
 	switch {
 	case t.Job: // an attempt can begin while the page is open
-		b.warn("An attempt that is already running may still take effect.")
+		return "An attempt that is already running may still take effect."
 	case t.Undo:
-		b.Undos++
-		b.warn("A canceled undo is not carried out, so the effect of its step stays: a charge is not refunded, for example. " +
-			"Its saga ends as “Undo failed”, and the undo stays owed.")
-	case t.Saga != nil && t.Saga.Status == step.Running: // canceling t cancels its saga
-		b.Label = "Cancel saga"
-		b.Question = "Cancel this saga? It is undone, unless a call without an undo has already taken effect."
+		return "A canceled undo is not carried out, so the effect of its step stays: a charge is not refunded, for example. " +
+			"Its saga ends as “Undo failed”, and the undo stays owed."
 	case t.SagaID != "":
-		b.warn("Canceling a step undoes the earlier steps of its saga.")
+		return "Canceling a step undoes the earlier steps of its saga."
 	}
+	return ""
 }
 
 // mixesDuplicates reports whether one decision about duplicates would cover several operations. A second
@@ -304,8 +310,9 @@ type choice struct {
 	Checked bool
 
 	// These are for the confirmation.
-	Caller string
-	Undo   bool
+	Caller   string
+	Undo     bool
+	OnCancel string
 }
 
 // Choice returns the checkbox for an item or its ID. It stays checked after a rejected form.
@@ -314,6 +321,7 @@ func (v *view) Choice(target any) choice {
 	switch item := target.(type) {
 	case Request:
 		c = choice{ID: string(item.ID), Caller: control.CallerLabel(item.Caller, item.CallerHash), Undo: item.Undo}
+		c.OnCancel = cancelWarning(item)
 	case DeadLetter:
 		c = choice{ID: item.ID, Caller: control.CallerLabel(item.Caller, item.CallerHash)}
 	default:

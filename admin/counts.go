@@ -28,10 +28,13 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		if !onlyStartsSaga(rec, rec.Stage(now)) {
 			queues[id].Counts[rec.Stage(now)]++
 		}
-		if rec.Stage(now) == engine.StageUnknown && !a.requestOfOperation(rec).Next.NeedsOperator {
+		if rec.Stage(now) == engine.StageUnknown && a.requestOfOperation(rec).Next.Verdict == noAction {
 			queues[id].Recovering++
 		}
-		addLoad(queues[id], rec, now)
+		if !rec.State.Final() {
+			addDue(&queues[id].Load, rec.Due(), now)
+			addFailure(&queues[id].Load, rec, now)
+		}
 		s.addStopped(rec, now)
 		if unreadable(rec) && !slices.Contains(s.Unreadable, id) {
 			s.Unreadable = append(s.Unreadable, id)
@@ -59,8 +62,8 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 	// Overdue jobs count as waiting unless their receiver is failing, because the scheduler delays
 	// those on purpose.
 	for _, b := range jobs { // order: only the earliest time is kept
-		if b.failed < failingJobs && !b.dueAt.IsZero() {
-			s.OldestWaitingAt = earliest(s.OldestWaitingAt, b.dueAt)
+		if b.Failed < failingJobs && b.Due > 0 {
+			s.OldestWaitingAt = earliest(s.OldestWaitingAt, b.DueSince)
 		}
 	}
 	return queues, nil
@@ -162,26 +165,17 @@ const (
 // A receiver is a job's destination or, if it names none, its tenant.
 type receiver struct{ job, name string }
 
-type backlog struct {
-	dueAt  time.Time // of the most overdue job, or zero
-	failed int       // the jobs that have failed within failingWithin
-}
+type backlogs map[receiver]control.Load
 
-type backlogs map[receiver]backlog
-
-// add counts the unfinished job rec in the backlog of its receiver, which is the job's destination or
-// else its tenant. The backlog keeps the earliest due time of its overdue jobs, and the number of its
-// jobs that have failed recently.
+// add counts the unfinished job rec in the backlog of its receiver.
 func (all backlogs) add(rec *engine.Record, now time.Time) {
 	to := receiver{job: rec.Name, name: cmp.Or(rec.Destination, rec.Scope.Caller, rec.Tenant)}
-	b := all[to]
+	load := all[to]
 	if isOverdue(rec, now) {
-		b.dueAt = earliest(b.dueAt, rec.Due())
+		addDue(&load, rec.Due(), now)
 	}
-	if now.Sub(rec.UpdatedAt) < failingWithin && rec.LastError() != "" {
-		b.failed++
-	}
-	all[to] = b
+	addFailure(&load, rec, now)
+	all[to] = load
 }
 
 // earliest returns the earlier of two times. soFar is zero at first.
@@ -234,7 +228,7 @@ func (a *Admin) countAll(ctx context.Context) (summary, error) {
 		if known != nil {
 			q.LongRetrying = known.LongRetrying
 		}
-		if err := countOtherWork(ctx, q); err != nil {
+		if err := countOtherWork(ctx, q, a.now()); err != nil {
 			return summary{}, err
 		}
 		counted[q.ID] = q
@@ -255,7 +249,7 @@ func (a *Admin) countAll(ctx context.Context) (summary, error) {
 
 // countOtherWork counts by stage the work in a queue that has no unfinished or failed operations,
 // such as a subscription. q.Counts is left as it is if this process cannot read the queue.
-func countOtherWork(ctx context.Context, q *control.Queue) error {
+func countOtherWork(ctx context.Context, q *control.Queue, now time.Time) error {
 	if q.Source == nil {
 		return nil
 	}
@@ -268,6 +262,9 @@ func countOtherWork(ctx context.Context, q *control.Queue) error {
 	return q.Each(ctx, func(e scheduler.Entry) bool {
 		seen++
 		q.Counts[e.State]++
+		if q.Kind != control.OutboxKind && q.Kind != manifest.Topic { // those show as topics that are behind
+			addDue(&q.Load, e.NextAt, now)
+		}
 		q.Truncated = seen >= scheduler.MaxListed
 		return true
 	})

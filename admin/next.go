@@ -25,7 +25,8 @@ type Next struct {
 	NeedsOperator bool   `json:"needs_operator,omitempty"`
 }
 
-func calm(sentences ...string) Next { return Next{Verdict: "No action needed.", Text: join(sentences)} }
+// noAction needs evidence about the work itself, so only [wait.next] returns it.
+const noAction = "No action needed."
 
 // ended does not say that all is well. Only the application knows whether a failed refund is still owed, for example.
 func ended(text string) Next { return Next{Verdict: "No further attempt follows.", Text: text} }
@@ -58,7 +59,7 @@ func nextForEnded(r *Request, rec *engine.Record) Next {
 	case rec.Job && rec.State == engine.Void && control.CancelWarning(rec) != "":
 		return ended("It was canceled. " + sentence(control.CancelWarning(rec)))
 	case rec.State == engine.Failed && !r.deadline.IsZero():
-		return ended(reasonForFailure(rec, ""))
+		return ended(reasonForFailure(rec))
 	case rec.State == engine.Failed && rec.API != engine.APIStart:
 		return ended("It has failed, and a retry of the request gets the same failure.")
 	case rec.State == engine.Failed:
@@ -73,7 +74,7 @@ func nextForEnded(r *Request, rec *engine.Record) Next {
 // first case that applies decides.
 func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, causes []waitCause) Next {
 	now := a.now()
-	w := a.waitOfOperation(r, rec, causes, now)
+	w := waitOf(r, slices.Concat(causes, a.reloadOf(rec)), now)
 	plan := a.service.Plan(rec, nextAttemptAt(r, now))
 	mayStillCall := rec.Leased(now, 0) || !rec.Idle() && !plan.Goal.Idle()
 
@@ -87,7 +88,7 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, causes []waitC
 	case rec.Waiting(now):
 		return w.next("The provider has accepted the call and has not decided yet, and the service waits for it.", w.Text)
 	case rec.AwaitsClient():
-		return calm(rec.Explain())
+		return waitOf(r, nil, now).next(rec.Explain())
 	case !mayStillCall && rec.Idle():
 		return act(checkProvider, r.Reason, "Nothing happens until you "+choices(r)+".", w.Text)
 	case !mayStillCall && rec.GivenUp(): // until its next attempt, a tool cannot tell whether it has a Lookup
@@ -178,13 +179,15 @@ func describeStep(r *Request, now time.Time) string {
 		return "The last attempt did not succeed, and the next starts " + when + "."
 	case r.Stage == string(scheduler.Scheduled):
 		return "It is scheduled, and starts " + when + "."
+	case isLate(r.NextAttemptAt, now):
+		return ""
 	}
 	return "It starts " + when + "."
 }
 
 // nextForEntry returns Request.Next for work that is not an operation, such as a message.
 func nextForEntry(r *Request, e scheduler.Entry, causes []waitCause, now time.Time) Next {
-	w := waitOf(r, causes, dueCalls, now)
+	w := waitOf(r, causes, now)
 	if w.stopped {
 		return w.next(w.Text)
 	}
@@ -228,7 +231,7 @@ func nextForSaga(saga *Saga) Next {
 			return Next{Verdict: each.Next.Verdict, Text: join([]string{undoing, at, each.Next.Text})}
 		}
 	}
-	return calm(cmp.Or(undoing, "The saga goes on with its next step by itself."))
+	return Next{Verdict: "No step is under way.", Text: join([]string{undoing, "If that lasts, check the workers' log."})}
 }
 
 // Stopped reports whether the service makes no further call for the work on the page. Otherwise the
@@ -253,7 +256,7 @@ func (v *view) StepToOpen() retrytype.ID {
 // Tone returns the color of the sentence on what happens next.
 func (*view) Tone(r Request) Tone {
 	switch {
-	case r.Next.NeedsOperator, r.Next.Verdict == delayed:
+	case r.Next.NeedsOperator, r.Next.Verdict == delayed, r.Next.Verdict == overdue:
 		return Warning
 	case r.State == retrytype.StateSucceeded, r.SagaStatus == step.Completed:
 		return Good

@@ -96,10 +96,10 @@ func TestRequest_ExplainsWhyWorkWasLate(t *testing.T) {
 		delay    time.Duration // of the start
 		wait     func(*shop)
 	}{
-		{want: "It was delayed because 4 attempts failed over 20 min.", failures: 4, wait: func(s *shop) { s.runMail(4) }},
-		{want: "It was delayed because the application had scheduled it for 20 min later.", delay: late, wait: func(s *shop) { s.clock.Advance(late) }},
-		{want: "It was delayed because it waited 20 min for a worker", wait: func(s *shop) { s.clock.Advance(late) }},
-		{want: "It succeeded after 20 min, because its queue was paused for 15 min, and it waited 5 min", wait: func(s *shop) {
+		{want: "It succeeded after 20 min. It was retried for 20 min.", failures: 4, wait: func(s *shop) { s.runMail(4) }},
+		{want: "It was scheduled for 20 min after its creation.", delay: late, wait: func(s *shop) { s.clock.Advance(late) }},
+		{want: "It was due for 20 min before its first attempt.", wait: func(s *shop) { s.clock.Advance(late) }},
+		{want: "Queue paused by olga", wait: func(s *shop) {
 			s.submit(s.Admin, command(admin.Pause, "operation/mail"), admin.Done)
 			s.submit(s.Admin, command(admin.Pause, "operation/pay"), admin.Done)
 			s.clock.Advance(15 * time.Minute)
@@ -121,7 +121,7 @@ func TestRequest_DoesNotTakeDoubtForASlowAttempt(t *testing.T) {
 	id := s.unknown("ann", "k")
 	s.clock.Advance(3 * time.Hour)
 	s.submit(s.Admin, resolution("SUCCEEDED", `{"id": "ch_1"}`, id), admin.Done)
-	equal(t, "delay", s.request(id).Delay, "It was delayed because its outcome was not known for 3 h.")
+	equal(t, "delay", s.request(id).Delay, "It succeeded after 3 h. Its outcome was not known for 3 h.")
 }
 
 func TestNext_NeedsAnOperatorOnlyIfTheServiceHasStopped(t *testing.T) {
@@ -281,7 +281,7 @@ func TestNext_FoldsAttemptsAndAnnouncesWhenAnOperatorIsNeeded(t *testing.T) {
 	}
 	recoverAfter(3 * time.Minute)
 	recoverAfter(3 * time.Minute)
-	wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200, "2 earlier attempts", "needs an operator in 9 min")
+	wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200, "1 earlier recovery attempt", "needs an operator in 9 min")
 
 	recoverAfter(9*time.Minute - time.Second)
 	equal(t, "needs an operator before", s.request(id).Next.NeedsOperator, false)

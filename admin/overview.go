@@ -92,13 +92,14 @@ func stoppedWork(s *summary) (items []Item) {
 	return items
 }
 
-// waitingQueues returns a row for each cause that holds a queue back, divided by whether it needs an operator.
+// waitingQueues returns a row for each cause that holds a queue back, divided by whether it needs attention.
 func (v *view) waitingQueues(ctx context.Context, s *summary) (urgent, normal []Item, _ error) {
 	ctx, cancel := v.admin.bound(ctx)
 	defer cancel()
 
 	for _, q := range s.Queues {
-		causes, err := v.admin.waitCauses(ctx, q, s.Status.NotRunning)
+		notRunning, failing := slices.Contains(s.Status.NotRunning, q.ID), slices.Contains(s.Status.FailingQueues, q.ID)
+		causes, err := v.admin.waitCauses(ctx, q, notRunning, failing)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -108,10 +109,12 @@ func (v *view) waitingQueues(ctx context.Context, s *summary) (urgent, normal []
 			item := Item{Title: title, URL: link("work", "name", groupID(q)), Status: cause.status, Tone: Info, Detail: cause.text}
 			if cause.status == pausedStatus {
 				item.URL = "queues"
+			} else if cause.status == overdueStatus {
+				item.Detail = "Work has been due for " + span(s.at.Sub(q.Load.DueSince)) + ". " + cause.text
 			}
 
 			rows := &normal
-			if cause.needsOperator {
+			if cause.needsOperator || cause.status == overdueStatus {
 				item.Tone, rows = Warning, &urgent
 			}
 			if !slices.Contains(*rows, item) { // from another queue of the same group

@@ -135,7 +135,7 @@ func TestRequest_NamesWhatHoldsAWaitingJob(t *testing.T) {
 		waiting := s.work(s.Admin, "waiting", admin.Filter{})[0]
 		text := s.request(string(waiting.ID)).Next.Text
 		equal(t, name+": names the rate limit in "+text, strings.Contains(text, "rate limit"), c.limited)
-		equal(t, name+": names the backlog in "+text, strings.Contains(text, "39 other"), c.backlog)
+		equal(t, name+": names the backlog in "+text, strings.Contains(text, "40 items due"), c.backlog)
 	}
 }
 

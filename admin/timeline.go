@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
@@ -22,6 +23,7 @@ const (
 	attemptKind = "attempt"
 	pauseKind   = control.Pause
 	resumeKind  = control.Resume
+	earlyKind   = control.Retry
 )
 
 func evidenceOf(attempts []scheduler.Attempt) (entries []Evidence) {
@@ -38,17 +40,10 @@ func evidenceOf(attempts []scheduler.Attempt) (entries []Evidence) {
 	return entries
 }
 
-// isLookup reports whether the stored error of an attempt shows that it only searched the provider.
-func isLookup(stored string) bool { return strings.HasPrefix(stored, "lookup: ") }
-
-func isEmptyLookup(stored string) bool {
-	return isLookup(stored) && strings.Contains(stored, engine.ErrNotAtProvider.Error())
-}
-
-// noticeable is the shortest wait that the console explains.
+// noticeable is the shortest wait that the console reports.
 const noticeable = 10 * time.Second
 
-// addHistory adds the attempts at rec and the pauses of its queue to r.Evidence, and sets r.Delay.
+// addHistory adds the attempts at rec and the operators' actions that moved them to r.Evidence, and sets r.Delay.
 func (a *Admin) addHistory(ctx context.Context, r *Request, rec *engine.Record) error {
 	attempts := rec.Timeline()
 	entries := evidenceOf(attempts)
@@ -57,39 +52,63 @@ func (a *Admin) addHistory(ctx context.Context, r *Request, rec *engine.Record) 
 		entries[last].Interrupted = true // although no other attempt has taken over yet
 	}
 	r.Evidence = append(entries, r.Evidence...)
+	r.recoveries = countRecoveries(r, rec, attempts)
 
+	first := r.FirstCallAt
+	if len(attempts) > 0 {
+		first = earliest(first, attempts[0].EarliestAt())
+	}
 	due, end := rec.CreatedAt, cmp.Or(r.FinishedAt, a.now())
-	if rec.StartAt.After(due) {
+	early := rec.StartAt.After(cmp.Or(first, r.NextAttemptAt, rec.StartAt))
+	if rec.StartAt.After(due) && !early {
 		due = rec.StartAt
 	}
-	var pauses []Evidence
-	if rec.API == engine.APIStart && end.Sub(due) >= noticeable {
-		var err error
-		pauses, err = a.pausesOf(ctx, control.QueueID(operationKind, rec.Name), due, end)
+	if early || rec.API == engine.APIStart && end.Sub(due) >= noticeable {
+		actions, err := a.actionsOn(ctx, rec, due, end)
 		if err != nil {
 			return err
 		}
+		r.Evidence = append(r.Evidence, actions...)
 	}
 
-	r.Evidence = append(r.Evidence, pauses...)
 	slices.SortStableFunc(r.Evidence, func(a, b Evidence) int { return a.At.Compare(b.At) })
 	if rec.State == engine.Succeeded {
-		r.Delay = explainDelay(r, attempts, pauses)
+		r.Delay = describeDelay(r, attempts, cmp.Or(first, r.CreatedAt))
 	}
 	return nil
 }
 
-// maxActionsRead limits the search of the audit log for a queue's pauses.
+// countRecoveries returns how many of the attempts at rec came after its first call. The record does not show
+// which of those were calls, and to number them as attempts would suggest that all were.
+func countRecoveries(r *Request, rec *engine.Record, attempts []scheduler.Attempt) int {
+	if rec.Retries() || r.ProviderKey == "" || r.FirstCallAt.IsZero() {
+		return 0
+	}
+	call := slices.IndexFunc(attempts, func(a scheduler.Attempt) bool { return !a.At.Before(r.FirstCallAt) })
+	if call < 0 {
+		return 0
+	}
+
+	someDropped := !attempts[0].FirstAt.IsZero() || rec.API != engine.APIStart && rec.Tries >= scheduler.MaxHistory
+	if someDropped && attempts[0].At.Sub(r.FirstCallAt) > clock.Precision {
+		return len(attempts)
+	}
+	return len(attempts) - call - 1
+}
+
+// maxActionsRead limits the search of the audit log.
 const maxActionsRead = 2000
 
-// pausesOf returns the operators' actions that kept a queue paused between two times, oldest first.
-func (a *Admin) pausesOf(ctx context.Context, queueID string, from, to time.Time) ([]Evidence, error) {
+// actionsOn returns the operators' actions between two times that ran rec early or kept its queue paused,
+// oldest first.
+func (a *Admin) actionsOn(ctx context.Context, rec *engine.Record, from, to time.Time) ([]Evidence, error) {
 	var entries []Evidence
-	read := 0
+	queueID, read := control.QueueID(operationKind, rec.Name), 0
 	err := a.service.ActionsBefore(ctx, to, func(row *control.Action) bool {
 		read++
-		steers := row.Kind == control.Pause || row.Kind == control.Resume
-		if !steers || row.Name != queueID || row.Status != control.Done || row.Detail == control.Unchanged {
+		steers := (row.Kind == control.Pause || row.Kind == control.Resume) && row.Name == queueID
+		runsEarly := row.Kind == control.Retry && row.Force && row.Target == string(rec.ID) && row.CreatedAt.Before(rec.StartAt)
+		if !steers && !runsEarly || row.Status != control.Done || row.Detail == control.Unchanged {
 			return read < maxActionsRead
 		}
 
@@ -104,47 +123,36 @@ func (a *Admin) pausesOf(ctx context.Context, queueID string, from, to time.Time
 	return entries, err
 }
 
-// pausedFor returns how long a queue was paused between two times.
-func pausedFor(pauses []Evidence, from, to time.Time) (total time.Duration) {
-	for i, entry := range pauses {
-		start, end := entry.At, to
-		if start.Before(from) {
-			start = from
-		}
-		if i+1 < len(pauses) && pauses[i+1].At.Before(to) {
-			end = pauses[i+1].At
-		}
-		if entry.Kind == pauseKind && end.After(start) {
-			total += end.Sub(start)
-		}
-	}
-	return total
-}
-
-// explainDelay returns Request.Delay for work that has succeeded. It divides the time from creation to
-// success at the scheduled time, the first attempt and the last attempt.
-func explainDelay(r *Request, attempts []scheduler.Attempt, pauses []Evidence) string {
+// describeDelay returns Request.Delay for work that has succeeded. It divides the time from creation to success
+// at the scheduled time, the first attempt and the last attempt. The record does not show why work waited.
+func describeDelay(r *Request, attempts []scheduler.Attempt, first time.Time) string {
 	total := r.FinishedAt.Sub(r.CreatedAt)
 	if total < noticeable {
 		return ""
+	}
+	sentences := []string{"It succeeded after " + span(total) + "."}
+	add := func(d time.Duration, format string) {
+		if d >= max(noticeable/2, total/20) {
+			sentences = append(sentences, sentence(fmt.Sprintf(format, span(d))))
+		}
 	}
 
 	// A restart resets the record's times, so they cannot show where the time before it went.
 	for _, e := range slices.Backward(r.Evidence) {
 		if e.Kind == engine.EvidenceAction && control.Restarts(e.Detail) {
-			return fmt.Sprintf("It succeeded after %s. An operator had to set it going again, %s after it was created.",
-				span(total), span(e.At.Sub(r.CreatedAt)))
+			return sentences[0] + " An operator had to set it going again, " + span(e.At.Sub(r.CreatedAt)) + " after it was created."
 		}
 	}
 
-	first := cmp.Or(r.FirstCallAt, r.CreatedAt)
-	if len(attempts) > 0 && attempts[0].EarliestAt().Before(first) {
-		first = attempts[0].EarliestAt()
-	}
 	due := r.CreatedAt
 	if r.ScheduledAt.After(due) {
-		due = earliest(r.ScheduledAt, first) // an operator may have run it early
+		due = r.ScheduledAt
+		add(due.Sub(r.CreatedAt), "it was scheduled for %s after its creation")
 	}
+	if slices.ContainsFunc(r.Evidence, func(e Evidence) bool { return e.Kind == earlyKind }) {
+		sentences = append(sentences, "An operator ran it early.")
+	}
+	add(first.Sub(due), "it was due for %s before its first attempt")
 
 	// The rest of the time belongs to the last attempt, which is the first if there is no timeline. But if
 	// the outcome was ever in doubt, it belongs to the first call that may have taken effect.
@@ -154,56 +162,9 @@ func explainDelay(r *Request, attempts []scheduler.Attempt, pauses []Evidence) s
 	} else if len(attempts) > 0 {
 		last = attempts[len(attempts)-1].At
 	}
-	failures := 0
-	for _, attempt := range attempts {
-		if attempt.End == scheduler.EndError && attempt.At.Before(last) {
-			failures++
-		}
-	}
-
-	var causes []string
-	add := func(d time.Duration, format string) {
-		if d >= max(noticeable/2, total/20) {
-			causes = append(causes, fmt.Sprintf(format, span(d)))
-		}
-	}
-	pausedBefore, pausedBetween := pausedFor(pauses, due, first), pausedFor(pauses, first, last)
-	add(due.Sub(r.CreatedAt), "the application had scheduled it for %s later")
-	add(pausedBefore+pausedBetween, "its queue was paused for %s")
-	add(first.Sub(due)-pausedBefore, "it waited %s for a worker (a backlog, a limit on its queue, or no process running)")
-	add(last.Sub(first)-pausedBetween, retriesOf(r, attempts, failures))
+	add(last.Sub(first), "it was retried for %s")
 	add(r.FinishedAt.Sub(last), rest)
-	if len(causes) == 0 {
-		return ""
-	}
-
-	// A cause that took all of the time already states the total.
-	if len(causes) == 1 && strings.Contains(causes[0], " "+span(total)) {
-		return fmt.Sprintf("It was delayed because %s.", causes[0])
-	}
-	return fmt.Sprintf("It succeeded after %s, because %s.", span(total), strings.Join(causes, ", and "))
-}
-
-// retriesOf returns the format for the time that went into unsuccessful attempts.
-func retriesOf(r *Request, attempts []scheduler.Attempt, failures int) string {
-	switch {
-	case failures == 0:
-		return "it needed further attempts over %s"
-	case !attempts[0].FirstAt.IsZero():
-		return fmt.Sprintf("at least %d attempts %s over %%s", failures, failedVerb(r))
-	case failures == 1:
-		return fmt.Sprintf("an attempt %s, which cost %%s", failedVerb(r))
-	}
-	return fmt.Sprintf("%d attempts %s over %%s", failures, failedVerb(r))
-}
-
-// failedVerb describes an attempt that has ended with an error. An operation's call has not failed just
-// because of that, since it may have taken effect.
-func failedVerb(r *Request) string {
-	if r.Operation != "" && !r.Job {
-		return "got no result"
-	}
-	return "failed"
+	return join(sentences)
 }
 
 // A milestone is one line of the timeline on a work's page.
@@ -213,11 +174,11 @@ type milestone struct {
 	Tone                 Tone
 	Future               bool
 
-	series  string      // "attempt" for a failed one with its error, or "lookup"
+	series  string      // "attempt" for a failed one with its error, or "recovery attempt"
 	Earlier []milestone // the lines of that series that came directly before this one
 }
 
-// Folded describes m.Earlier, such as "2 earlier lookups".
+// Folded describes m.Earlier, such as "2 earlier attempts".
 func (m milestone) Folded() string { return plural(int64(len(m.Earlier)), "earlier "+m.series) }
 
 // Timeline returns what has happened to r, oldest first, followed by its next attempt if one is planned.
@@ -227,8 +188,7 @@ func (v *view) Timeline(r Request) []milestone {
 		all = append(all, milestone{Title: "Created", At: r.CreatedAt})
 	}
 	if r.ScheduledAt.After(r.CreatedAt) && r.ScheduledAt.Before(cmp.Or(r.FinishedAt, v.shownAt)) {
-		detail := "The application had scheduled it for this time."
-		all = append(all, milestone{Title: "Became due", Detail: detail, At: r.ScheduledAt})
+		all = append(all, milestone{Title: "Scheduled for this time", At: r.ScheduledAt})
 	}
 
 	// This order decides among entries with the same time.
@@ -239,7 +199,7 @@ func (v *view) Timeline(r Request) []milestone {
 			}
 		}
 	}
-	add(pauseKind, resumeKind, engine.EvidenceAction)
+	add(pauseKind, resumeKind, earlyKind, engine.EvidenceAction)
 	all = append(all, attemptsOf(r)...)
 	add(engine.EvidenceAlert, engine.EvidenceResolution)
 	if !r.FinishedAt.IsZero() {
@@ -260,7 +220,7 @@ func (v *view) Timeline(r Request) []milestone {
 	return all
 }
 
-// foldFailures folds each series of failed attempts or lookups into its last. Their errors are usually alike, and
+// foldFailures folds each series of failed attempts into its last. Their errors are usually alike, and
 // would push the advice off the screen.
 func foldFailures(all []milestone) (folded []milestone) {
 	for _, m := range all {
@@ -294,17 +254,29 @@ func attemptsOf(r Request) (all []milestone) {
 	if len(attempts) < scheduler.MaxHistory {
 		number = 0
 	}
-	for _, e := range attempts {
-		if isLookup(e.Detail) {
-			all = append(all, lookupOf(e))
-			continue
+	failed := " failed"
+	if r.Operation != "" && !r.Job { // its call may have taken effect despite the error
+		failed = " got no result"
+	}
+
+	if r.recoveries > 0 && r.recoveries == len(attempts) {
+		all = append(all, milestone{Title: "First call", At: r.FirstCallAt, Tone: Info})
+	}
+	for i, e := range attempts {
+		m := milestone{Title: fmt.Sprint("Attempt ", number+i+1), At: e.At, Error: e.Detail, Tone: Info}
+		recovers := i >= len(attempts)-r.recoveries
+		if recovers {
+			m.Title = "Recovery"
 		}
 
-		number++
-		m := milestone{Title: fmt.Sprint("Attempt ", number), At: e.At, Error: e.Detail, Tone: Info}
 		switch {
+		case recovers && e.Detail == engine.EmptyLookup:
+			m.Title, m.Error, m.series = "Lookup found nothing", "", "recovery attempt"
+		case recovers && e.Failed:
+			m.Title, m.Tone, m.series = "Recovery found no outcome", Warning, "recovery attempt"
+			m.Detail = "Recovery looks the outcome up. It calls again only if the operation or an operator allows that."
 		case e.Failed:
-			m.Title, m.Tone = m.Title+" "+failedVerb(&r), Bad
+			m.Title, m.Tone = m.Title+failed, Bad
 			if e.Detail != "" {
 				m.series = "attempt"
 			}
@@ -319,33 +291,30 @@ func attemptsOf(r Request) (all []milestone) {
 	return all
 }
 
-// lookupOf returns the line for an attempt that made no call, so that it does not look like another charge.
-func lookupOf(e Evidence) milestone {
-	if isEmptyLookup(e.Detail) {
-		return milestone{Title: "Lookup found nothing", At: e.At, Tone: Info, series: "lookup"}
-	}
-	return milestone{Title: "Lookup got no result", At: e.At, Error: e.Detail, Tone: Warning, series: "lookup"}
-}
-
 // leaseToken matches the actor of an entry that an attempt has written.
 var leaseToken = regexp.MustCompile(`^([a-z]+-)?[0-9a-f]{32}$`)
 
 func milestoneOf(r Request, e Evidence) milestone {
-	e.Actor = leaseToken.ReplaceAllString(e.Actor, "the service")
+	byService := leaseToken.MatchString(e.Actor)
+	if byService {
+		e.Actor = "the service"
+	}
 	m := milestone{Detail: e.Detail, At: e.At}
 	switch e.Kind {
 	case pauseKind:
 		m.Title, m.Tone = "Queue paused by "+e.Actor, Warning
 	case resumeKind:
 		m.Title = "Queue resumed by " + e.Actor
+	case earlyKind:
+		m.Title = "Run early by " + e.Actor
 	case engine.EvidenceAlert:
 		m.Title, m.Tone = "Operators alerted", Warning
 	case engine.EvidenceConflict:
 		m.Title, m.Tone = "Conflict reported by "+e.Actor, Bad
 	case engine.EvidenceResolution:
 		m.Title = "Outcome recorded by " + e.Actor
-		if isCancel(r, e) {
-			m.Title = "Cancel requested by " + e.Actor
+		if !byService && !e.manual {
+			m.Title = endedAs(r, e) + " by " + e.Actor
 		}
 	default:
 		m.Title = "Action by " + e.Actor
@@ -353,10 +322,17 @@ func milestoneOf(r Request, e Evidence) milestone {
 	return m
 }
 
-// isCancel reports whether the resolution e records the cancel of r, which is stored as its last resolution.
-func isCancel(r Request, e Evidence) bool {
-	isLater := func(other Evidence) bool { return other.Kind == engine.EvidenceResolution && other.At.After(e.At) }
-	return r.canceled && !slices.ContainsFunc(r.Evidence, isLater)
+// endedAs names the resolution e, which is a cancel or a provider's report. They are stored alike, so only
+// the record's state tells them apart, and only until an operator calls again.
+func endedAs(r Request, e Evidence) string {
+	restartsLater := func(other Evidence) bool { return control.Restarts(other.Detail) && other.At.After(e.At) }
+	switch {
+	case slices.ContainsFunc(r.Evidence, restartsLater):
+		return "Ended"
+	case r.canceled:
+		return "Cancel requested"
+	}
+	return "Outcome recorded"
 }
 
 func endOf(r Request) milestone {

@@ -40,7 +40,7 @@ func TestRequest_ShowsTheCrashAndTheRepeat(t *testing.T) {
 		equal(t, by+": attempts with an error", fmt.Sprint(failedAttempts(r)), "[false false]")
 		equal(t, by+": the repeat is later", r.Evidence[1].At.Sub(r.Evidence[0].At) > time.Minute, true)
 		page := send(restarted.console(), "GET /request?id="+string(r.ID), "")
-		wantPage(t, page, 200, "Attempt 1 was interrupted", "Attempt 2 started")
+		wantPage(t, page, 200, "Attempt 1 was interrupted", "Recovery started")
 	}
 }
 
@@ -126,10 +126,10 @@ func TestTimeline_TellsLookupsFromCalls(t *testing.T) {
 	lookUp(errTimeout)
 	lookUp(retryproof.ErrNotAtProvider)
 	wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200,
-		"Attempt 1 ", "Lookup got no result", "Lookup found nothing", "1 earlier lookup", "Next lookup")
+		"Attempt 1 ", "Recovery found no outcome", "Lookup found nothing", "1 earlier recovery attempt", "Next lookup")
 	equal(t, "a second attempt", s.shows("request?id="+id, "Attempt 2"), false)
 
 	lookUp(nil)
 	equal(t, "calls", s.calls, 1)
-	wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200, "It has succeeded.", "An attempt is not always a call")
+	wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200, "It has succeeded.", "Recovery looks the outcome up.")
 }

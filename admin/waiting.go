@@ -1,21 +1,25 @@
 package admin
 
-// This file explains why the work in a queue does not get on. The overview and the work's page both
-// show the result of [Admin.waitCauses], so they cannot disagree.
+// This file reports what the console can see of a queue whose work waits. It cannot see everything, such as
+// a worker's circuit breaker, so the lack of a cause never makes overdue work harmless. The overview and
+// the work's page both show the result of [Admin.waitCauses], so they cannot disagree.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
-	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
 )
+
+// overdueAfter is how long work may be due before the console stops saying that no action is needed.
+const overdueAfter = time.Minute
+
+func isLate(due, now time.Time) bool { return !due.IsZero() && now.Sub(due) >= overdueAfter }
 
 // A waitCause is one thing that holds back the work in a queue.
 type waitCause struct {
@@ -28,25 +32,27 @@ type waitCause struct {
 	needsOperator bool
 }
 
-// heldWork is the part of a queue's work that a [waitCause] applies to.
+// heldWork is the part of a queue's work that a [waitCause] applies to. Each part includes the later ones.
 type heldWork int
 
 const (
-	everyAttempt heldWork = iota // no attempt starts
-	everyCall                    // the work that has yet to call or search the provider
-	dueCalls                     // the part of that work which only waits for its turn
+	allWork      heldWork = iota
+	everyAttempt          // no attempt starts
+	everyCall             // the work that is due, or has been attempted
+	dueCalls              // the work that only waits for its turn
 )
 
-const delayed = "It may be delayed."
+const (
+	delayed = "It may be delayed."
+	overdue = "It is overdue."
+)
 
 // waitCauses returns all that holds back the work in q, because an operator who removes one cause expects the
-// work to start. q must have its [addLoad] counts, and notRunning is as in [Status].
-//
-// Status.FailingQueues covers only this process. Every other cause needs only the database, because the
-// console may run apart from the workers.
-func (a *Admin) waitCauses(ctx context.Context, q *control.Queue, notRunning []string) ([]waitCause, error) {
+// work to start. q must have its Load. failing is as in Status.FailingQueues, which covers only this process.
+// Every other cause needs only the database, because the console may run apart from the workers.
+func (a *Admin) waitCauses(ctx context.Context, q *control.Queue, notRunning, failing bool) ([]waitCause, error) {
 	causes := pauseOf(q.Paused)
-	if slices.Contains(notRunning, q.ID) {
+	if notRunning {
 		causes = append(causes, waitCause{
 			status:        "Not running",
 			text:          "No process has run its queue for five minutes. Call Client.Run in a program that defines it.",
@@ -55,48 +61,16 @@ func (a *Admin) waitCauses(ctx context.Context, q *control.Queue, notRunning []s
 			needsOperator: true,
 		})
 	}
-	stopped := len(causes) > 0
 
-	if q.Load.Throttled > 0 {
-		causes = append(causes, waitCause{
-			status:  "Throttled",
-			text:    "The provider has throttled calls from its queue, so the service slows down to the provider's rate limit.",
-			holds:   everyCall,
-			verdict: delayed,
-		})
+	causes = append(causes, failuresOf(q.Load, failing, a.now())...)
+	if !q.Paused && !notRunning && q.Load.Due > 0 && q.Kind == operationKind {
+		limits, err := a.reachedLimits(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		causes = append(causes, limits...)
 	}
-	if slices.Contains(a.service.FailingQueues(nil), q.ID) {
-		causes = append(causes, waitCause{
-			status:        "Failing",
-			text:          "Every attempt in its queue is failing. The work that is being retried shows the error.",
-			holds:         everyCall,
-			verdict:       "Fix the failures in its queue.",
-			needsOperator: true,
-		})
-	} else if q.Load.Failed >= failingJobs {
-		causes = append(causes, waitCause{
-			status:  "Errors",
-			text:    "Several items in its queue have failed in the last 10 minutes. While attempts fail, the service makes fewer.",
-			holds:   everyCall,
-			verdict: delayed,
-		})
-	}
-	if stopped || q.Load.Due == 0 {
-		return causes, nil
-	}
-
-	limits, err := a.reachedLimits(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-
-	// Failing or throttled calls leave a backlog too, which would make them look like normal load.
-	hasBacklog := q.Load.Due > minBacklog && len(causes) == 0
-	causes = append(causes, limits...)
-	if hasBacklog {
-		causes = append(causes, backlogOf(q))
-	}
-	return causes, nil
+	return append(causes, backlogOf(q, len(causes) > 0, a.now())...), nil
 }
 
 // pauseOf returns the cause for a paused queue, or none. It is the only cause that lists show.
@@ -113,7 +87,33 @@ func pauseOf(paused bool) []waitCause {
 	}}
 }
 
-const pausedStatus = "Paused"
+const pausedStatus, overdueStatus = "Paused", "Overdue"
+
+// failuresOf returns the cause for a queue's recent errors, or none. It quotes the latest, and leaves its
+// meaning to the operator.
+func failuresOf(load control.Load, failing bool, now time.Time) []waitCause {
+	cause := waitCause{status: "Failing", holds: everyCall, needsOperator: true}
+	errors := "In the last 10 minutes, its queue has had errors for " + plural(int64(load.Failed), "item") + "."
+	switch {
+	case load.InDoubt >= failingJobs && load.Failed > 0 && load.Due > 0:
+		cause.verdict = "Pause its queue while the provider is down."
+		cause.text = fmt.Sprintf("In the last hour, %d calls have ended as unknown, and each further call can add one. "+
+			"Check the provider, and keep the queue paused while it is down.", load.InDoubt)
+	case failing:
+		cause.verdict, cause.text = "Fix the failures in its queue.", "Every attempt in its queue is failing."
+	case load.Failed >= failingJobs:
+		cause = waitCause{status: "Errors", text: errors, holds: everyCall, verdict: delayed}
+	case load.Failed > 0 && isLate(load.DueSince, now):
+		cause = waitCause{status: "Errors", text: errors, holds: dueCalls}
+	default:
+		return nil
+	}
+
+	if load.Failed > 0 {
+		cause.text += fmt.Sprintf(" The latest error, %s ago: “%s”", span(now.Sub(load.FailedAt)), shorten(load.Error, maxSummary))
+	}
+	return []waitCause{cause}
+}
 
 // reachedLimits returns a cause for each of the application's own limits that the queue q has reached.
 func (a *Admin) reachedLimits(ctx context.Context, q *control.Queue) (causes []waitCause, _ error) {
@@ -140,66 +140,82 @@ func (a *Admin) reachedLimits(ctx context.Context, q *control.Queue) (causes []w
 	return causes, err
 }
 
-// minBacklog is how much other due work counts as a backlog. Less is usually started within one turn.
+// minBacklog is how much due work is counted even if none is overdue. Less is usually started within one turn.
 const minBacklog = 10
 
-func backlogOf(q *control.Queue) waitCause {
-	others := fmt.Sprint(q.Load.Due - 1)
-	if q.Truncated {
-		others = "at least " + others
+// backlogOf counts the due work in q, which explains nothing: a stalled queue has a backlog too. If some is
+// overdue and not explained otherwise, it adds where to look.
+func backlogOf(q *control.Queue, explained bool, now time.Time) []waitCause {
+	late := isLate(q.Load.DueSince, now)
+	if !late && q.Load.Due <= minBacklog {
+		return nil
 	}
-	text := "Its queue has a backlog: each due item takes turns with " + others + " others."
-	return waitCause{status: "Backlog", text: text, holds: dueCalls}
+
+	cause := waitCause{status: "Backlog", holds: dueCalls}
+	if due := plural(int64(q.Load.Due), "item"); q.Load.Due > 0 && q.Truncated {
+		cause.text = "Its queue has at least " + due + " due."
+	} else if q.Load.Due > 0 { // the page of a message or an event has no count
+		cause.text = "Its queue has " + due + " due."
+	}
+	if late {
+		cause.status = overdueStatus
+	}
+	if late && !explained {
+		cause.text = join([]string{cause.text, noCause})
+	}
+	return []waitCause{cause}
 }
 
-// throttledFor is how long one throttled call slows down other calls: a pause of up to a minute, and
-// then a minute at a lower rate.
-const throttledFor = 2 * time.Minute
+const noCause = "The console sees no cause. Check the workers' log, and the work under “Running” and “Retrying”: " +
+	"a slow item occupies a worker, and a failing event or message blocks its ordering group."
 
-// throttledText is part of the stored error of a throttled call.
-var throttledText = retryproof.Throttled(0).Error()
+// addDue counts unfinished work in load if it is due. Running work is not, because its lease moves that time.
+func addDue(load *control.Load, due, now time.Time) {
+	if !due.After(now) {
+		load.Due++
+		load.DueSince = earliest(load.DueSince, due)
+	}
+}
 
-// addLoad counts the operation rec in q.Load.
-func addLoad(q *control.Queue, rec *engine.Record, now time.Time) {
-	if rec.State.Final() || rec.Idle() {
+// inDoubtWithin is longer than failingWithin, because such calls are up to five minutes apart in an outage.
+const inDoubtWithin = time.Hour
+
+// addFailure counts the unfinished operation rec in load if its last call or attempt has recently ended badly.
+func addFailure(load *control.Load, rec *engine.Record, now time.Time) {
+	if rec.Waiting(now) || rec.Held || rec.AwaitsClient() {
 		return
 	}
-	if awaitsTurn(rec, now) {
-		q.Load.Due++
-	}
 
-	lastError, age := rec.LastError(), now.Sub(rec.UpdatedAt)
-	switch {
-	case lastError == "", rec.Waiting(now), rec.GivenUp(), isEmptyLookup(lastError):
-	case strings.Contains(lastError, throttledText):
-		if age < throttledFor {
-			q.Load.Throttled++
+	at, text := rec.UpdatedAt, rec.LastError()
+	if rec.Stage(now) == engine.StageUnknown && rec.Repeat.Window == 0 && rec.SavedState == "" {
+		// The provider does not deduplicate, so the call is not repeated, and later attempts are lookups.
+		at, text = earliest(rec.DoubtUntil, rec.UpdatedAt), cmp.Or(rec.Explain(), "no result was recorded")
+		if now.Sub(at) < inDoubtWithin {
+			load.InDoubt++
 		}
-	case age < failingWithin:
-		q.Load.Failed++
+	} else if !rec.EmptySince.IsZero() { // an empty lookup is no error
+		at = earliest(rec.DoubtUntil, rec.UpdatedAt)
+	}
+
+	if text != "" && now.Sub(at) < failingWithin {
+		load.Failed++
+		if at.After(load.FailedAt) {
+			load.FailedAt, load.Error = at, text
+		}
 	}
 }
 
-// awaitsTurn reports whether the next attempt at rec is due, and has not begun.
-func awaitsTurn(rec *engine.Record, now time.Time) bool {
-	return !rec.Idle() && !rec.Leased(now, 0) && !rec.Due().After(now)
-}
-
-// readWaitCauses is [Admin.waitCauses] for a queue with unfinished work that has not been counted yet.
-func (a *Admin) readWaitCauses(ctx context.Context, q *control.Queue) ([]waitCause, error) {
-	var topics []control.TopicStats
-	switch q.Kind {
-	case control.OutboxKind:
-		topics = append(topics, control.TopicStats{OutboxEvents: 1})
-
-	case manifest.Topic:
-		topics = append(topics, control.TopicStats{Name: q.Name, OutboxEvents: 1})
-
-	case operationKind:
+// readWaitCauses is [Admin.waitCauses] for a queue that has not been counted yet, on behalf of one piece of
+// work with the given due time and destination. The errors of other destinations say nothing about that work.
+func (a *Admin) readWaitCauses(ctx context.Context, q *control.Queue, due time.Time, destination string) ([]waitCause, error) {
+	if q.Kind == operationKind {
 		now := a.now()
 		survey := engine.Survey{Service: a.service.Name, Names: []string{q.Name}}
 		truncated, err := survey.Run(ctx, engine.WithoutInputs(a.service.DB), func(rec *engine.Record, _ scheduler.Cursor) scheduler.Visit {
-			addLoad(q, rec, now)
+			addDue(&q.Load, rec.Due(), now)
+			if rec.Destination == destination {
+				addFailure(&q.Load, rec, now)
+			}
 			return scheduler.Passed
 		})
 		if err != nil {
@@ -207,26 +223,56 @@ func (a *Admin) readWaitCauses(ctx context.Context, q *control.Queue) ([]waitCau
 		}
 		q.Truncated = len(truncated) > 0
 	}
+	q.Load.DueSince = due // another tenant's or destination's wait is no reason to expect one here
 
-	notRunning, err := a.service.NotRunning(ctx, topics)
-	if err != nil {
-		return nil, err
-	}
-	return a.waitCauses(ctx, q, notRunning)
+	failing := slices.Contains(a.service.FailingQueues(nil), q.ID) && (destination == "" || q.Load.Failed > 0)
+	return a.waitCauses(ctx, q, q.Stopped, failing)
 }
 
-// A wait sums up the causes that apply to one piece of work. The zero value holds nothing back.
+// reloadOf returns the cause for work that has come with a dump and is held for that, or may be once it is due.
+func (a *Admin) reloadOf(rec *engine.Record) []waitCause {
+	inherited := a.service.Scheduler.Restore.Loss().Inherited(rec.CreatedAt.Add(-rec.Age))
+	if !inherited || rec.Retries() || rec.State != engine.Scheduled && !rec.Held {
+		return nil
+	}
+	return []waitCause{{
+		text: "It has come with a dump, whose original may make the same call. A call that could be a duplicate is held " +
+			"until an operator runs retryproof admin restored, moved or copied.",
+		holds:   allWork,
+		verdict: "It may be held.",
+	}}
+}
+
+// A wait sums up how long one piece of work has been due, and the causes that apply to it.
 type wait struct {
 	Next
 	stopped bool // no attempt starts
 }
 
-// waitOf returns the wait of the unfinished work r. reach is the narrowest part of its queue that r belongs to.
-func waitOf(r *Request, causes []waitCause, reach heldWork, now time.Time) wait {
+// reachOf returns the narrowest part of its queue's work that r belongs to.
+func reachOf(r *Request, now time.Time) heldWork {
+	switch {
+	case isLate(r.NextAttemptAt, now):
+		return dueCalls
+	case r.NextAttemptAt.IsZero(): // no attempt follows
+		return allWork
+	case r.Stage == string(scheduler.Scheduled), r.GivenUp && !r.looksUpNext:
+		return everyAttempt
+	case r.NextAttemptAt.After(now):
+		return everyCall
+	}
+	return dueCalls
+}
+
+// waitOf returns the wait of the unfinished work r. If r is overdue it has a verdict, even without a cause.
+func waitOf(r *Request, causes []waitCause, now time.Time) wait {
 	var w wait
+	if isLate(r.NextAttemptAt, now) {
+		w.Verdict, w.Text = overdue, "It has been due for "+span(now.Sub(r.NextAttemptAt))+"."
+	}
 	for _, cause := range causes {
-		alreadyStarted := cause.holds == everyAttempt && r.Stage == string(scheduler.Running)
-		if cause.holds > reach || alreadyStarted {
+		alreadyStarted := cause.holds == everyAttempt && r.Stage == string(scheduler.Running) && !isLate(r.NextAttemptAt, now)
+		if cause.holds > reachOf(r, now) || alreadyStarted {
 			continue
 		}
 
@@ -254,43 +300,5 @@ func waitOf(r *Request, causes []waitCause, reach heldWork, now time.Time) wait 
 
 // next returns the wait's verdict with the given sentences, for work that itself needs no operator.
 func (w wait) next(sentences ...string) Next {
-	if w.Verdict == "" {
-		return calm(sentences...)
-	}
-	return Next{Verdict: w.Verdict, Text: join(sentences), NeedsOperator: w.NeedsOperator}
-}
-
-// reloadOf returns the cause for work that has come with a dump and is held for that, or may be once it is due.
-func (a *Admin) reloadOf(rec *engine.Record) []waitCause {
-	inherited := a.service.Scheduler.Restore.Loss().Inherited(rec.CreatedAt.Add(-rec.Age))
-	if !inherited || rec.Retries() || rec.State != engine.Scheduled && !rec.Held {
-		return nil
-	}
-	return []waitCause{{
-		text: "It has come with a dump, whose original may make the same call. A call that could be a duplicate is held " +
-			"until an operator runs retryproof admin restored, moved or copied.",
-		holds:   everyCall,
-		verdict: "It may be held.",
-	}}
-}
-
-// waitOfOperation is [waitOf] for the unfinished record rec.
-func (a *Admin) waitOfOperation(r *Request, rec *engine.Record, causes []waitCause, now time.Time) wait {
-	reload := a.reloadOf(rec)
-	if rec.Idle() {
-		return waitOf(r, reload, everyCall, now)
-	}
-	if causes = slices.Concat(causes, reload); len(causes) == 0 {
-		return wait{}
-	}
-
-	// Limits and failing calls do not delay an attempt that needs no provider.
-	step := a.service.Plan(rec, nextAttemptAt(r, now)).Step
-	switch {
-	case !step.Calls() && step != engine.StepSearch && !rec.Leased(now, 0):
-		return waitOf(r, causes, everyAttempt, now)
-	case awaitsTurn(rec, now):
-		return waitOf(r, causes, dueCalls, now)
-	}
-	return waitOf(r, causes, everyCall, now)
+	return Next{Verdict: cmp.Or(w.Verdict, noAction), Text: join(sentences), NeedsOperator: w.NeedsOperator}
 }

@@ -3,6 +3,7 @@ package admin_test
 import (
 	"context"
 	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +16,9 @@ import (
 )
 
 const calmVerdict = "No action needed."
+
+// overdueRow matches the age of a queue's oldest item, which the page of a newer one omits.
+var overdueRow = regexp.MustCompile(`^Work has been due for [^.]*\. `)
 
 // rowsOf returns the rows about one queue on the overview, by their status.
 func rowsOf(t *testing.T, a *admin.Admin, title string) map[string]admin.Item {
@@ -67,20 +71,20 @@ func TestWait_OverviewAndWorkNameTheSameCause(t *testing.T) {
 			s.clock.Advance(time.Hour)
 			return job
 		}},
-		"start of an outage": {want: []string{"Errors"}, setUp: func(s *shop) *mailJob { return s.failFor(1, errTimeout) }},
+		"start of an outage": {want: []string{"Errors", "Overdue"}, setUp: func(s *shop) *mailJob { return s.failFor(1, errTimeout) }},
 		"outage": {
-			want: []string{"Failing"}, elsewhere: []string{"Errors"}, needsUs: true,
+			want: []string{"Failing", "Overdue"}, elsewhere: []string{"Errors", "Overdue"}, needsUs: true,
 			setUp: func(s *shop) *mailJob { return s.failFor(6, errTimeout) },
 		},
 		"paused in an outage": {
-			want: []string{"Paused", "Failing"}, elsewhere: []string{"Paused", "Errors"}, needsUs: true,
+			want: []string{"Paused", "Failing", "Overdue"}, elsewhere: []string{"Paused", "Errors", "Overdue"}, needsUs: true,
 			setUp: func(s *shop) *mailJob {
 				job := s.failFor(6, errTimeout)
 				s.submit(s.Admin, command(admin.Pause, "operation/mail"), admin.Done)
 				return job
 			},
 		},
-		"throttled": {want: []string{"Throttled"}, setUp: func(s *shop) *mailJob {
+		"throttled": {want: []string{"Errors", "Backlog"}, setUp: func(s *shop) *mailJob {
 			return s.failFor(0, retryproof.Throttled(time.Minute))
 		}},
 		"shared limit": {want: []string{"Limit full"}, calm: true, setUp: func(s *shop) *mailJob {
@@ -112,7 +116,7 @@ func TestWait_OverviewAndWorkNameTheSameCause(t *testing.T) {
 
 				rest := strings.TrimPrefix(next.Text, "It starts as soon as its turn comes.")
 				for _, status := range want {
-					text := rows[status].Detail
+					text := overdueRow.ReplaceAllString(rows[status].Detail, "")
 					equal(t, status+" in "+next.Text, text != "" && strings.Contains(rest, text), true)
 					rest = strings.Replace(rest, text, "", 1)
 				}
@@ -129,13 +133,13 @@ func TestWait_OverviewAndWorkNameTheSameCause(t *testing.T) {
 	}
 }
 
-func TestWait_NoUnfinishedWorkIsCalmInAnOutage(t *testing.T) {
+func TestWait_OnlyScheduledWorkIsCalmInAnOutage(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	s.startMail(s.failFor(6, errTimeout), retryproof.At(s.clock.Now().Add(time.Hour)))
 
 	for _, r := range s.work(s.Admin, "", admin.Filter{}) {
-		equal(t, r.Stage+" work needs an operator", s.request(string(r.ID)).Next.NeedsOperator, true)
+		equal(t, r.Stage+" work needs an operator", s.request(string(r.ID)).Next.NeedsOperator, r.Stage != "scheduled")
 	}
 }
 
@@ -145,10 +149,11 @@ func TestWait_SagaHasTheVerdictOfItsUndo(t *testing.T) {
 	root := s.startUndoing("k", s.defineRefunding(retryproof.Throttled(time.Minute)))
 	s.step("manifest")
 	s.step("recover:checkout.refund")
+	s.clock.Advance(3 * time.Minute)
 
 	next := s.request(root).Next
 	equal(t, "calm", next.Verdict == calmVerdict, false)
-	equal(t, "names the cause: "+next.Text, strings.Contains(next.Text, rowsOf(t, s.Admin, "checkout")["Throttled"].Detail), true)
+	equal(t, "names the cause: "+next.Text, strings.Contains(next.Text, rowsOf(t, s.Admin, "checkout")["Errors"].Detail), true)
 }
 
 // defineRefunding defines a saga whose second step is rejected, and whose refund returns refundErr.

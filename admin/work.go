@@ -51,7 +51,7 @@ func (a *Admin) findWork(ctx context.Context, target string) (Request, error) {
 	if err != nil {
 		return Request{}, err
 	}
-	causes, err := a.readWaitCauses(ctx, q)
+	causes, err := a.readWaitCauses(ctx, q, e.NextAt, "")
 	if err != nil {
 		return Request{}, err
 	}
@@ -108,7 +108,7 @@ var listedStages = []scheduler.State{
 //	failed     a started operation has failed, and nothing has handled that; or an undo is owed
 //	retrying   an attempt had no effect, and another will follow
 //	running    a worker or the provider is working on it
-//	waiting    due, and waiting for a worker
+//	waiting    due, and not started
 //	scheduled  not due yet
 //	finished   operations and sagas of the last 7 days, newest first, except those with KeepForever
 //

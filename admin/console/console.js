@@ -34,7 +34,9 @@ function selectedIn(form, kind) {
 
 document.addEventListener('submit', (event) => {
   const { confirm: question, covers = selectedIn(event.target, event.submitter?.value) } = event.submitter?.dataset ?? {};
-  if (question && !confirm(covers ? `${question}\n\nThis covers ${covers}.` : question)) event.preventDefault();
+  const canceled = event.submitter?.id === 'cancel' ? [...event.target.querySelectorAll('[data-cancel]:checked')] : [];
+  const text = [question, ...new Set(canceled.map(({ dataset }) => dataset.cancel))].join(' ');
+  if (question && !confirm(covers ? `${text}\n\nThis covers ${covers}.` : text)) event.preventDefault();
 });
 
 // On a phone, the menu and the tabs scroll sideways.

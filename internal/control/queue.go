@@ -47,6 +47,9 @@ type Queue struct {
 	// Topic is the named topic that a subscription reads.
 	Topic string `json:"topic,omitempty"`
 
+	// Stopped is what [Service.NotRunning] would report if the queue had work.
+	Stopped bool `json:"-"`
+
 	Load   Load             `json:"-"`
 	Job    bool             `json:"-"`
 	Kind   string           `json:"-"`
@@ -56,11 +59,16 @@ type Queue struct {
 	consumedAt time.Time // when the queue was listed; zero if it is paused, or no process runs it
 }
 
-// Load counts the unfinished operations that show why a queue is slow.
+// Load counts the unfinished work that shows why a queue is slow.
 type Load struct {
-	Due       int // they only wait for their turn
-	Throttled int // the provider has just rejected their call because of its rate limit
-	Failed    int // they have recently had another error
+	Due      int       // it only waits for its turn
+	DueSince time.Time // of the oldest
+
+	Failed   int       // it has recently had an error
+	FailedAt time.Time // of the latest
+	Error    string    // the latest
+
+	InDoubt int // its recent call has an unknown outcome, and the provider does not deduplicate
 }
 
 // QueueID returns the value for Queue.ID.
@@ -192,9 +200,12 @@ func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 	queues = slices.DeleteFunc(queues, leftOver)
 
 	for _, q := range queues {
-		if now := s.Clock.Now(); !q.Paused && stored.Runs(q.Kind, q.Name, now) {
+		now := s.Clock.Now()
+		runs := stored.Runs(q.Kind, q.Name, now)
+		if runs && !q.Paused {
 			q.consumedAt = now
 		}
+		q.Stopped = !runs && q.Kind != manifest.Subscription && q.Kind != periodic.Kind
 		if err := s.addSchedule(ctx, q, stored); err != nil {
 			return nil, err
 		}

@@ -132,6 +132,9 @@ func (w Work) entry(f *failure) scheduler.Entry {
 
 		DeliveredAt: f.updatedAt,
 	}
+	if f.Until.After(e.NextAt) {
+		e.NextAt = f.Until
+	}
 	if f.Leased(w.Scheduler.Clock.Now(), 0) {
 		e.State = scheduler.Running
 	}

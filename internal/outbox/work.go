@@ -62,8 +62,17 @@ func (w Work) entry(row *Row) scheduler.Entry {
 		NextAt:    i.NextAt,
 		CanCancel: w.table == events,
 	}
-	if i.Tries > 0 || i.NextAt.After(w.Scheduler.Clock.Now()) {
+	switch now := w.Scheduler.Clock.Now(); {
+	case w.table == queued && row.receipt != "" && i.NextAt.After(now):
+		e.State = scheduler.Running
+	case i.Tries > 0 || i.NextAt.After(now):
 		e.State = scheduler.Retrying
+	case i.NextAt.IsZero():
+		// It has been due since it was stored. Either time may be earlier than that, and only At later.
+		e.NextAt = row.publishedAt()
+		if row.At.After(e.NextAt) && !row.At.After(now) {
+			e.NextAt = row.At
+		}
 	}
 	return e
 }
@@ -71,7 +80,7 @@ func (w Work) entry(row *Row) scheduler.Entry {
 // Each implements scheduler.Source.
 func (w Work) Each(ctx context.Context, state scheduler.State, visit func(scheduler.Entry) bool) error {
 	if state != scheduler.Waiting && state != scheduler.Retrying {
-		return nil // entry gives every row one of these two states
+		return nil // a row is running only briefly, so the scan is not worth it
 	}
 
 	list := store.List{Prefix: []store.Value{store.S(w.owner)}, Limit: 100, MaxBlob: maxListedBlob}

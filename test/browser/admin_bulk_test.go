@@ -149,7 +149,7 @@ func TestAdmin_NamesWhatHoldsAWaitingJob(t *testing.T) {
 	p := s.openConsole("work?state=waiting")
 	p.follow("a.open")
 	p.inspect("request")
-	if got := p.text("next"); !strings.Contains(got, "rate limit") || !strings.Contains(got, "13 other") {
+	if got := p.text("next"); !strings.Contains(got, "rate limit") || !strings.Contains(got, "14 items due") {
 		t.Errorf("got %q, want the rate limit and the backlog", got)
 	}
 }

@@ -52,7 +52,7 @@ func TestAdmin_ShowsAKilledPaymentInThreeClicks(t *testing.T) {
 		p.searchFor("search-text", "k2")
 		p.follow("a.open")
 		p.wantPage("killed-"+name, "#timeline", `texts('#timeline b')`,
-			"Created,Attempt 1 was interrupted,Attempt 2 started,Outcome recorded by the service,Succeeded")
+			"Created,Attempt 1 was interrupted,Recovery started,Outcome recorded by the service,Succeeded")
 	}
 }
 

@@ -194,9 +194,9 @@ func TestAdmin_TellsTheStoryOfEachKindOfWork(t *testing.T) {
 
 	// Each story is found by keyboard.
 	for _, story := range []struct{ search, want string }{
-		{"maria@", "because 4 attempts failed"},
-		{"tom@", "because its queue was paused for 20 min"},
-		{"ines@", "because the application had scheduled it for 20 min later"},
+		{"maria@", "It was retried for"},
+		{"tom@", "Queue paused by olga"},
+		{"ines@", "It was scheduled for 20 min after its creation"},
 		{"order-1203", "No action needed."},
 		{"order-1190", "Check with the provider."},
 		{"cart-7", `The step "refund" needs you.`},

@@ -168,7 +168,7 @@ func (p *tab) inspect(page string) {
 
 	const check = `document.documentElement.scrollWidth <= innerWidth && !document.querySelector('main img, main script') &&
 		[...document.querySelectorAll('input:not([type=hidden]), select, textarea')].every((e) => e.labels.length || e.ariaLabel)`
-	for _, width := range []int64{375, 1280} {
+	for _, width := range []int64{320, 390, 1280} {
 		p.do(chromedp.EmulateViewport(width, 800))
 		if ok, err := evaluate[bool](p, check); !ok {
 			p.t.Errorf("%s at %d px overflows, has an unlabeled field or contains injected markup (%v)", page, width, err)

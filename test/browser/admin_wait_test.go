@@ -5,6 +5,7 @@ package browser
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -43,19 +44,87 @@ func TestAdmin_NamesAnOutageOnBothPages(t *testing.T) {
 	}
 	sms()
 	s.run("recover:sms")
+	throttled := sms()
+	s.clock.Advance(90 * time.Second)
 	console := s.consoleURL()
 
 	p := openTab(t, console+"overview")
 	p.wantText("#needs", "email", "Every attempt in its queue is failing")
-	p.wantText("#waits", "sms", "throttled")
+	p.wantText("#needs", "sms", "Overdue")
+	p.wantText("#waits", "sms", "rate limit was exceeded")
 	p.inspect("overview")
 
-	for _, c := range [][2]string{{sms(), "throttled"}, {email(), "Every attempt in its queue is failing"}} {
+	for _, c := range [][2]string{{throttled, "rate limit was exceeded"}, {email(), "Every attempt in its queue is failing"}} {
 		p.do(chromedp.Navigate(console + c[0]))
 		p.wantText("#next", c[1])
 		p.assert(`!document.getElementById('next').textContent.includes('No action needed')`)
 	}
 	p.inspect("request")
+}
+
+func TestAdmin_SaysOnlyWhatItKnowsOfLateWork(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	lookups := 0
+	payout, err := retryproof.Define(s.client, "payout", retryproof.Operation[store.DB, string, string, string]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, string) (string, error) { return "", errors.New("504 gateway timeout") },
+		Lookup: func(context.Context, string, string) (string, error) {
+			if lookups++; lookups < 10 {
+				return "", retryproof.ErrNotAtProvider
+			}
+			return "po_1", nil
+		},
+	})
+	s.must(err)
+	scope := retryproof.Scope{Caller: "ann", Key: "payout-1"}
+	_, err = payout.Start(t.Context(), &s.db, scope, "EUR 5")
+	s.must(err)
+
+	email := s.startEmail(func() error { return nil }, retryproof.At(s.clock.Now().Add(5*time.Hour)))
+	for range 11 {
+		s.run("manifest", "recover:payout")
+		s.clock.Advance(16 * time.Minute)
+	}
+	early := admin.Command{Kind: admin.Retry, Targets: []string{strings.TrimPrefix(email, "request?id=")}, Force: true, Actor: "olga", Reason: "ticket 7"}
+	_, err = admin.New(s.client).Submit(t.Context(), early)
+	s.must(err)
+
+	s.mailHangs.Store(true)
+	for order := range 30 {
+		s.startReceipt(order, 0)
+	}
+	s.run("manifest", "recover:send-receipt")
+	s.clock.Advance(2 * time.Minute)
+
+	console := s.consoleURL()
+	p := openTab(t, console+"overview")
+	show := func(name, selector string, texts ...string) {
+		t.Helper()
+		p.wantText(selector, texts...)
+		for _, width := range []int64{320, 390, 1280} {
+			p.do(chromedp.EmulateViewport(width, 800))
+			p.assert(`document.documentElement.scrollWidth <= innerWidth`)
+			p.screenshot(fmt.Sprint("late-", name, "-", width))
+		}
+	}
+	show("overview", "#needs", "keep the queue paused", "Overdue")
+
+	p.do(chromedp.Navigate(console + "work?state=waiting&name=send-receipt"))
+	show("list", "#work", "It is overdue.")
+	p.follow("a.open")
+	show("outage", "#next", "Pause its queue", "has been due for 2 min")
+	p.assert(`document.getElementById('whole-queue').open`)
+
+	p.do(chromedp.Navigate(console + email))
+	show("no-cause", "#next", "It is overdue.", "sees no cause")
+	s.run("recover:email")
+	p.do(chromedp.Navigate(console + email))
+	show("early", "main", "It was scheduled for 5 h", "Run early by olga")
+
+	p.do(chromedp.Navigate(console + "request?id=" + string(payout.ID(scope))))
+	show("lookups", "#timeline", "First call", "8 earlier recovery attempts")
+	p.assert(`!document.getElementById('timeline').textContent.includes('Attempt')`)
 }
 
 func TestAdmin_CancelOfAnUndoSaysWhatIsDropped(t *testing.T) {
@@ -79,9 +148,9 @@ func TestAdmin_CancelOfAnUndoSaysWhatIsDropped(t *testing.T) {
 	}
 	wantDialog("#all-cancel", `/effect of its step stays.*2 items.*drops 1 undo\./s.test(dialog)`)
 	p.press("[name=target]:not([data-undo])")
-	wantDialog("#cancel", `dialog.includes('1 item') && !dialog.includes('drops')`)
+	wantDialog("#cancel", `dialog.includes('1 item') && !dialog.includes('undo')`)
 	p.press("[data-undo]")
-	wantDialog("#cancel", `/2 items.*drops 1 undo\./.test(dialog)`)
+	wantDialog("#cancel", `/effect of its step stays.*2 items.*drops 1 undo\./s.test(dialog)`)
 
 	p.follow("tr:has([data-undo]) a.open")
 	wantDialog("#cancel", `dialog.includes('effect of its step stays') && !dialog.includes('undone')`)
