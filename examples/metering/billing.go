@@ -21,7 +21,7 @@ type service struct {
 	cards   provider
 	email   func(ctx context.Context, n notice) error
 	now     func() time.Time
-	dialect func(query string) string // on PostgreSQL, it returns query
+	dialect func(query string, args []any) (string, []any) // on PostgreSQL, it changes nothing
 
 	topUp   *retryproof.Runner[*sql.Tx, topUp, string, string]
 	notify  *retryproof.Job[*sql.Tx, notice]
@@ -65,24 +65,24 @@ func (s *service) setUp() (err error) {
 // warnIfNearCap warns only about today, so that a backlog of late records sends no burst of emails.
 func (s *service) warnIfNearCap(ctx context.Context, tx *sql.Tx, c *customer, t total) error {
 	today := s.now().In(c.zone).Format(time.DateOnly)
-	if t.Day != today || c.WarnedOn >= today || t.Cents < c.dailyCap-c.dailyCap/5 {
+	if t.day != today || c.warnedOn >= today || t.cents < c.dailyCap-c.dailyCap/5 {
 		return nil
 	}
-	c.WarnedOn = today
-	_, err := s.notify.Start(ctx, tx, notice{c.ID, "You have used 80% of your cap for " + today})
+	c.warnedOn = today
+	_, err := s.notify.Start(ctx, tx, notice{c.id, "You have used 80% of your cap for " + today})
 	return err
 }
 
 // topUpIfLow starts a top-up, unless one is running or has recently been declined.
 func (s *service) topUpIfLow(ctx context.Context, tx *sql.Tx, c *customer) error {
-	balance := c.paid - c.Spent
-	if balance >= lowBalance || c.ToppingUp || s.now().Unix() < c.topUpAfter {
+	balance := c.paid - c.spent
+	if balance >= lowBalance || c.toppingUp || s.now().Unix() < c.topUpAfter {
 		return nil
 	}
-	c.ToppingUp = true
-	c.TopUps++
-	scope := retryproof.Scope{Caller: c.ID, Key: retryproof.Key(fmt.Sprint("top-up-", c.TopUps))}
-	_, err := s.topUp.Start(ctx, tx, scope, topUp{c.ID, fullBalance - balance})
+	c.toppingUp = true
+	c.topUps++
+	scope := retryproof.Scope{Caller: c.id, Key: retryproof.Key(fmt.Sprint("top-up-", c.topUps))}
+	_, err := s.topUp.Start(ctx, tx, scope, topUp{c.id, fullBalance - balance})
 	return err
 }
 
@@ -103,17 +103,14 @@ func (s *service) abortTopUp(ctx context.Context, tx *sql.Tx, in topUp, _ *retry
 }
 
 // addCustomer stores a customer, and schedules their first invoice.
-func (s *service) addCustomer(ctx context.Context, tx *sql.Tx, id, zoneName string, dailyCap int64) error {
-	zone, err := time.LoadLocation(zoneName)
-	if err != nil {
-		return err
-	}
+func (s *service) addCustomer(ctx context.Context, tx *sql.Tx, id string, zone *time.Location, dailyCap int64) error {
 	now := s.now().In(zone)
 	const insert = `INSERT INTO customers (id, zone, daily_cap, open_month) VALUES ($1, $2, $3, $4)`
-	if _, err := tx.ExecContext(ctx, insert, id, zoneName, dailyCap, now.Format(monthLayout)); err != nil {
+	if _, err := tx.ExecContext(ctx, insert, id, zone.String(), dailyCap, now.Format(monthLayout)); err != nil {
 		return err
 	}
-	return s.scheduleClose(ctx, tx, period{id, time.Date(now.Year(), now.Month(), 1, 0, 0, 0, 0, time.UTC)}, zoneName)
+	month := time.Date(now.Year(), now.Month(), 1, 0, 0, 0, 0, time.UTC)
+	return s.scheduleClose(ctx, tx, period{id, month}, zone.String())
 }
 
 // scheduleClose waits until 01:00 after the month's end, so that few records miss their own invoice.

@@ -183,7 +183,7 @@ func TestClose_ReadsNoRecords(t *testing.T) {
 func TestAddCustomer_RejectsAnUnknownZone(t *testing.T) {
 	t.Parallel()
 	eachDatabase(t, func(t *testing.T, f *fixture) {
-		for _, zone := range []string{"Nowhere/Else", "Local", ""} {
+		for _, zone := range []*time.Location{time.FixedZone("Nowhere/Else", 0), time.FixedZone("Local", 0), time.FixedZone("", 0)} {
 			err := f.Client.Transact(t.Context(), func(ctx context.Context, tx *sql.Tx) error {
 				return f.service.addCustomer(ctx, tx, "new", zone, testCap)
 			})

@@ -103,9 +103,9 @@ func newCluster(t *testing.T) *cluster {
 	pool.SetMaxIdleConns(0) // the crash would break them
 	c.books = &books{t: t, db: pool}
 
-	s, err := newReplica(db, c.clock, "")
+	s, err := newReplica(db, retryproof.Config{Clock: c.clock}, "")
 	must(t, err)
-	addCustomers(t, s, testZones)
+	addCustomers(t, s)
 
 	// The provider loses every first reply. After its first charge, both processes die too.
 	killBoth := sync.OnceFunc(func() { c.restart(0, 1) })
@@ -259,7 +259,8 @@ func runReplica(ctx context.Context) error {
 		_ = shifted.Sleep(ctx, 100*time.Millisecond)
 		db, _, err = open(ctx, os.Getenv("METERING_DB"))
 	}
-	s, err := newReplica(db, shifted, os.Getenv("METERING_PROVIDER"))
+	config := retryproof.Config{Clock: shifted, PollInterval: 100 * time.Millisecond}
+	s, err := newReplica(db, config, os.Getenv("METERING_PROVIDER"))
 	if err != nil {
 		return err
 	}
@@ -277,8 +278,8 @@ func runReplica(ctx context.Context) error {
 	return s.client.Run(ctx)
 }
 
-func newReplica(db database, shifted clock.Clock, providerURL string) (*service, error) {
-	config := retryproof.Config{Service: "metering", Clock: shifted, PollInterval: 100 * time.Millisecond}
+func newReplica(db database, config retryproof.Config, providerURL string) (*service, error) {
+	config.Service = "metering"
 	client, err := retryproof.New(db, config)
 	if err != nil {
 		return nil, err
@@ -287,7 +288,7 @@ func newReplica(db database, shifted clock.Clock, providerURL string) (*service,
 		client:  client,
 		cards:   provider{providerURL, http.DefaultClient},
 		email:   func(context.Context, notice) error { return nil },
-		now:     shifted.Now,
+		now:     config.Clock.Now,
 		dialect: forPostgres,
 	}
 	return s, s.setUp()

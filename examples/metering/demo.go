@@ -24,7 +24,7 @@ import (
 )
 
 // demo builds the service, sends it some usage, and prints the books.
-func demo(ctx context.Context, db database, dialect func(string) string, out io.Writer) error {
+func demo(ctx context.Context, db database, dialect dialect, out io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -103,10 +103,16 @@ var signedUp = time.Now().AddDate(0, 0, -33)
 func (g *gateway) sendPastMonth(ctx context.Context, past service) error {
 	past.now = func() time.Time { return signedUp }
 	err := past.client.Transact(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		if err := past.addCustomer(ctx, tx, g.big, "America/New_York", 2_000); err != nil {
-			return err
+		for id, zoneName := range map[string]string{g.big: "America/New_York", g.poor: "Europe/Berlin"} {
+			zone, err := time.LoadLocation(zoneName)
+			if err != nil {
+				return err
+			}
+			if err := past.addCustomer(ctx, tx, id, zone, 2_000); err != nil {
+				return err
+			}
 		}
-		return past.addCustomer(ctx, tx, g.poor, "Europe/Berlin", 2_000)
+		return nil
 	})
 	if err != nil {
 		return err

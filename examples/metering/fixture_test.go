@@ -66,15 +66,16 @@ func newFixture(t *testing.T, address string) *fixture {
 		dialect: dialect,
 	}
 	must(t, f.service.setUp())
-	addCustomers(t, f.service, testZones)
+	addCustomers(t, f.service)
 	return f
 }
 
-func openWithSchema(t testing.TB, address string) (database, func(string) string) {
+func openWithSchema(t testing.TB, address string) (database, dialect) {
 	db, dialect, err := open(t.Context(), address)
 	must(t, err)
 	t.Cleanup(func() { _ = db.Close() })
-	_, err = db.Pool().ExecContext(t.Context(), dialect(schema))
+	tables, _ := dialect(schema, nil)
+	_, err = db.Pool().ExecContext(t.Context(), tables)
 	must(t, err)
 	return db, dialect
 }
@@ -87,9 +88,13 @@ func newFakeProvider(now func() time.Time) *fakeProvider {
 	}
 }
 
-func addCustomers(t testing.TB, s *service, zones map[string]string) {
+func addCustomers(t testing.TB, s *service) {
 	must(t, s.client.Transact(t.Context(), func(ctx context.Context, tx *sql.Tx) error {
-		for id, zone := range zones {
+		for id, zoneName := range testZones {
+			zone, err := time.LoadLocation(zoneName)
+			if err != nil {
+				return err
+			}
 			if err := s.addCustomer(ctx, tx, id, zone, testCap); err != nil {
 				return err
 			}

@@ -9,7 +9,9 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
+	"encoding/json"
 	"flag"
+	"fmt"
 	"log"
 	"os"
 	"regexp"
@@ -41,7 +43,8 @@ func run(ctx context.Context, address string) error {
 	}
 	defer func() { _ = db.Close() }()
 
-	if _, err := db.Pool().ExecContext(ctx, dialect(schema)); err != nil {
+	tables, _ := dialect(schema, nil)
+	if _, err := db.Pool().ExecContext(ctx, tables); err != nil {
 		return err
 	}
 	return demo(ctx, db, dialect, os.Stdout)
@@ -53,8 +56,10 @@ type database interface {
 	Close() error
 }
 
-// open returns a database with the library's tables, and the value for service.dialect.
-func open(ctx context.Context, address string) (database, func(string) string, error) {
+type dialect = func(query string, args []any) (string, []any)
+
+// open returns a database with the library's tables.
+func open(ctx context.Context, address string) (database, dialect, error) {
 	features := []store.Feature{store.FeatureOperations} // which includes jobs
 	if !strings.HasPrefix(address, "postgres://") && !strings.HasPrefix(address, "postgresql://") {
 		db, err := sqlite.Open(ctx, sqlite.Config{Path: address, Features: features, Migrate: true})
@@ -71,24 +76,35 @@ func open(ctx context.Context, address string) (database, func(string) string, e
 	return db, forPostgres, err
 }
 
-func forPostgres(query string) string { return query }
+func forPostgres(query string, args []any) (string, []any) { return query, args }
 
 var (
-	recordset   = regexp.MustCompile(`json_to_recordset\(\$1\) AS (\w+) \(([^)]*)\)`)
-	typedColumn = regexp.MustCompile(`(\w+) \w+`)
+	unnest      = regexp.MustCompile(`unnest\([^)]*\)\s+AS (\w+) \(([^)]*)\)`)
 	sqliteWords = strings.NewReplacer(
-		"json_array_elements_text", "json_each",
 		"timestamptz", "timestamp",
 		"FOR NO KEY UPDATE", "", // a transaction locks the whole database
 		"ON CONFLICT", "WHERE true ON CONFLICT", // or SQLite would take ON for part of a join
 	)
 )
 
-// forSQLite translates the little that SQLite lacks of the service's SQL.
-func forSQLite(query string) string {
-	if match := recordset.FindStringSubmatch(query); match != nil {
-		columns := typedColumn.ReplaceAllString(match[2], "value ->> '$1' AS $1")
-		query = strings.Replace(query, match[0], "(SELECT "+columns+" FROM json_each($1)) AS "+match[1], 1)
+// forSQLite translates the little that SQLite lacks of the service's SQL. It has no arrays, so the
+// arguments of unnest become one JSON array of rows.
+func forSQLite(query string, args []any) (string, []any) {
+	match := unnest.FindStringSubmatch(query)
+	if match == nil {
+		return sqliteWords.Replace(query), args
 	}
-	return sqliteWords.Replace(query)
+
+	columns := strings.Split(match[2], ",")
+	rows := make([][]any, len(args[0].([]any)))
+	for i, name := range columns {
+		columns[i] = fmt.Sprintf("value ->> %d AS %s", i, name)
+		for j, value := range args[i].([]any) {
+			rows[j] = append(rows[j], value)
+		}
+	}
+	encoded, _ := json.Marshal(rows) // strings, numbers and recent times always encode
+
+	table := "(SELECT " + strings.Join(columns, ", ") + " FROM json_each($1)) AS " + match[1]
+	return sqliteWords.Replace(strings.Replace(query, match[0], table, 1)), []any{string(encoded)}
 }

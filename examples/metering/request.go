@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -23,11 +24,10 @@ const (
 )
 
 type record struct {
-	Customer string    `json:"customer"`
-	ID       string    `json:"id"`
-	Units    int64     `json:"units"`
-	At       time.Time `json:"at"`
-	Invoice  string    `json:"invoice"` // set by store
+	Customer, ID string
+	Units        int64
+	At           time.Time // in microseconds, as PostgreSQL stores it
+	Invoice      string    // set by store
 }
 
 // postUsage responds with 204 once every record is counted. Authenticate the gateway before it.
@@ -51,26 +51,28 @@ func readBatch(body io.Reader, now time.Time) (batch []record, _ error) {
 	if err != nil {
 		return nil, err // no 400, because the gateway must resend this batch
 	}
-	var items []json.RawMessage
-	if err := json.Unmarshal(text, &items); err != nil {
+	var items []struct { // a value of another type stays empty, and is reported with its record below
+		Customer, ID, At string
+		Units            json.RawMessage
+	}
+	if err := json.Unmarshal(text, &items); err != nil && len(items) == 0 {
 		return nil, retryproof.Invalid("the body must be a JSON array of records, and at most 1 MiB")
 	}
 
 	for i, item := range items {
-		r := record{Units: -1} // so that missing units are not billed as 0
-		switch err := json.Unmarshal(item, &r); {
+		units, unitsErr := strconv.ParseInt(string(item.Units), 10, 64)
+		at, atErr := time.Parse(time.RFC3339, item.At)
+		r := record{Customer: item.Customer, ID: item.ID, Units: units, At: at.UTC().Truncate(time.Microsecond)}
+		switch {
 		case i == maxRecords:
 			return nil, r.invalid("a batch holds at most %d records; split it", maxRecords)
-		case err != nil:
-			return nil, r.invalid("item %d is malformed: %.200v", i+1, err)
 		case !validID(r.Customer) || !validID(r.ID):
 			return nil, r.invalid("item %d needs a customer and an id of 1 to 128 bytes of text", i+1)
-		case r.Units < 0 || r.Units > maxUnits:
-			return nil, r.invalid("units must be between 0 and %d", maxUnits)
-		case r.At.Before(now.Add(-maxDays*24*time.Hour)) || r.At.After(now.Add(maxAhead)):
-			return nil, r.invalid("at must be within the last %d days", maxDays)
+		case unitsErr != nil || units < 0 || units > maxUnits:
+			return nil, r.invalid("units must be an integer from 0 to %d", maxUnits)
+		case atErr != nil || now.Sub(at) > maxDays*24*time.Hour || at.Sub(now) > maxAhead:
+			return nil, r.invalid("at must be an RFC 3339 time within the last %d days", maxDays)
 		}
-		r.At = r.At.UTC().Truncate(time.Microsecond) // as PostgreSQL stores it
 		batch = append(batch, r)
 	}
 	return batch, nil
@@ -79,7 +81,7 @@ func readBatch(body io.Reader, now time.Time) (batch []record, _ error) {
 // validID rejects NUL, which PostgreSQL cannot store. It also rejects U+FFFD, with which the
 // decoder replaces invalid UTF-8, because different IDs would then be equal.
 func validID(id string) bool {
-	return id != "" && len(id) <= 128 && !strings.ContainsAny(id, "\x00\uFFFD")
+	return id != "" && len(id) <= 128 && !strings.Contains(id, "\x00") && !strings.Contains(id, "\uFFFD")
 }
 
 func (r record) invalid(format string, args ...any) error {

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"maps"
 	"slices"
 	"time"
@@ -15,26 +14,21 @@ const maxSpent = 1 << 62
 // price returns a record's cost in cents. If your price changes, choose it by r.At.
 func price(r record) int64 { return 2 * r.Units }
 
-// customer is a locked row. count writes its exported fields back.
+// customer is a row that this transaction has locked.
 type customer struct {
-	ID        string `json:"id"`
-	Spent     int64  `json:"spent"`
-	WarnedOn  string `json:"warned_on"`
-	TopUps    int64  `json:"top_ups"`
-	ToppingUp bool   `json:"topping_up"`
-
-	zoneName, openMonth        string
-	dailyCap, paid, topUpAfter int64
-	zone                       *time.Location
+	id, zoneName, openMonth, warnedOn         string
+	dailyCap, paid, spent, topUps, topUpAfter int64
+	toppingUp                                 bool
+	zone                                      *time.Location
 }
 
 type total struct {
-	Customer string `json:"customer"`
-	Invoice  string `json:"invoice"`
-	Day      string `json:"day"`
-	Units    int64  `json:"units"`
-	Cents    int64  `json:"cents"`
+	customer, invoice, day string
+	units, cents           int64
 }
+
+func recordFields(r *record) []any { return []any{&r.Customer, &r.ID, &r.Units, &r.At, &r.Invoice} }
+func totalFields(t *total) []any   { return []any{&t.customer, &t.invoice, &t.day, &t.units, &t.cents} }
 
 // store counts those records of a batch that are new.
 func (s *service) store(ctx context.Context, tx *sql.Tx, batch []record) error {
@@ -60,26 +54,23 @@ func (s *service) store(ctx context.Context, tx *sql.Tx, batch []record) error {
 
 // lockCustomers runs before any write, and locks in one order, so no two batches can deadlock.
 func (s *service) lockCustomers(ctx context.Context, tx *sql.Tx, batch []record) (map[string]*customer, error) {
-	customers := map[string]*customer{}
-	for _, r := range batch {
-		customers[r.Customer] = nil
-	}
-
-	const lock = `SELECT id, spent, warned_on, top_ups, topping_up, zone, open_month, daily_cap, paid, top_up_after
-		FROM customers WHERE id IN (SELECT value FROM json_array_elements_text($1))
+	const lock = `SELECT id, zone, open_month, warned_on, daily_cap, paid, spent, top_ups, top_up_after, topping_up
+		FROM customers WHERE id IN (SELECT id FROM unnest($1::text[]) AS sent (id))
 		ORDER BY id FOR NO KEY UPDATE`
-	locked, err := query(ctx, tx, s.dialect(lock), slices.Collect(maps.Keys(customers)), func(c *customer) []any {
-		return []any{&c.ID, &c.Spent, &c.WarnedOn, &c.TopUps, &c.ToppingUp,
-			&c.zoneName, &c.openMonth, &c.dailyCap, &c.paid, &c.topUpAfter}
+	ids := arrays(batch, func(r *record) []any { return []any{&r.Customer} })
+	locked, err := query(ctx, s, tx, lock, ids, func(c *customer) []any {
+		return []any{&c.id, &c.zoneName, &c.openMonth, &c.warnedOn,
+			&c.dailyCap, &c.paid, &c.spent, &c.topUps, &c.topUpAfter, &c.toppingUp}
 	})
 
+	customers := map[string]*customer{}
 	zones := map[string]*time.Location{} // LoadLocation reads a file each time
 	for _, c := range locked {
 		if zones[c.zoneName] == nil {
 			zones[c.zoneName], _ = time.LoadLocation(c.zoneName) // store reports an unknown zone
 		}
 		if c.zone = zones[c.zoneName]; c.zone != nil {
-			customers[c.ID] = &c
+			customers[c.id] = &c
 		}
 	}
 	return customers, err
@@ -87,20 +78,19 @@ func (s *service) lockCustomers(ctx context.Context, tx *sql.Tx, batch []record)
 
 // insertRecords returns the records that were not stored yet, each once.
 func (s *service) insertRecords(ctx context.Context, tx *sql.Tx, batch []record) ([]record, error) {
-	const insert = `INSERT INTO records (customer, id, units, at, invoice)
-		SELECT * FROM json_to_recordset($1) AS sent (customer text, id text, units bigint, at timestamptz, invoice text)
+	const sent = `unnest($1::text[], $2::text[], $3::bigint[], $4::timestamptz[], $5::text[])
+		AS sent (customer, id, units, at, invoice)`
+	const insert = `INSERT INTO records (customer, id, units, at, invoice) SELECT * FROM ` + sent + `
 		ON CONFLICT DO NOTHING RETURNING customer, id, units, at, invoice`
-	fresh, err := query(ctx, tx, s.dialect(insert), batch, func(r *record) []any {
-		return []any{&r.Customer, &r.ID, &r.Units, &r.At, &r.Invoice}
-	})
+	args := arrays(batch, recordFields)
+	fresh, err := query(ctx, s, tx, insert, args, recordFields)
 	if err != nil || len(fresh) == len(batch) {
 		return fresh, err
 	}
 
-	const compare = `SELECT customer, id
-		FROM json_to_recordset($1) AS sent (customer text, id text, units bigint, at timestamptz)
+	const compare = `SELECT customer, id FROM ` + sent + `
 		WHERE (units, at) <> (SELECT units, at FROM records WHERE customer = sent.customer AND id = sent.id)`
-	changed, err := query(ctx, tx, s.dialect(compare), batch, func(r *record) []any { return []any{&r.Customer, &r.ID} })
+	changed, err := query(ctx, s, tx, compare, args, func(r *record) []any { return []any{&r.Customer, &r.ID} })
 	if len(changed) > 0 {
 		return nil, changed[0].invalid("this ID was already sent with other units or another time")
 	}
@@ -112,51 +102,64 @@ func (s *service) count(ctx context.Context, tx *sql.Tx, customers map[string]*c
 	sums := map[[3]string]total{} // by the key of daily_totals
 	for _, r := range fresh {
 		c, cents := customers[r.Customer], price(r)
-		if cents > maxSpent-c.Spent {
+		if cents > maxSpent-c.spent {
 			return r.invalid("the customer's total would overflow")
 		}
-		c.Spent += cents
+		c.spent += cents
 
 		day := r.At.In(c.zone).Format(time.DateOnly)
 		key := [3]string{r.Customer, r.Invoice, day}
-		sums[key] = total{r.Customer, r.Invoice, day, sums[key].Units + r.Units, sums[key].Cents + cents}
+		sums[key] = total{r.Customer, r.Invoice, day, sums[key].units + r.Units, sums[key].cents + cents}
 	}
 
 	const upsert = `INSERT INTO daily_totals AS t (customer, invoice, day, units, cents)
-		SELECT * FROM json_to_recordset($1) AS sums (customer text, invoice text, day text, units bigint, cents bigint)
+		SELECT * FROM unnest($1::text[], $2::text[], $3::text[], $4::bigint[], $5::bigint[])
+			AS sums (customer, invoice, day, units, cents)
 		ON CONFLICT (customer, invoice, day) DO UPDATE SET units = t.units + excluded.units, cents = t.cents + excluded.cents
-		RETURNING customer, day, cents`
-	totals, err := query(ctx, tx, s.dialect(upsert), slices.Collect(maps.Values(sums)), func(t *total) []any {
-		return []any{&t.Customer, &t.Day, &t.Cents}
-	})
+		RETURNING customer, invoice, day, units, cents`
+	totals, err := query(ctx, s, tx, upsert, arrays(slices.Collect(maps.Values(sums)), totalFields), totalFields)
 	if err != nil {
 		return err
 	}
 	for _, t := range totals {
-		if err := s.warnIfNearCap(ctx, tx, customers[t.Customer], t); err != nil {
+		if err := s.warnIfNearCap(ctx, tx, customers[t.customer], t); err != nil {
 			return err
 		}
-		if err := s.topUpIfLow(ctx, tx, customers[t.Customer]); err != nil {
+		if err := s.topUpIfLow(ctx, tx, customers[t.customer]); err != nil {
 			return err
 		}
 	}
 
 	const save = `UPDATE customers
 		SET spent = c.spent, warned_on = c.warned_on, top_ups = c.top_ups, topping_up = c.topping_up
-		FROM json_to_recordset($1) AS c (id text, spent bigint, warned_on text, top_ups bigint, topping_up boolean)
-		WHERE customers.id = c.id`
-	_, err = query[any](ctx, tx, s.dialect(save), slices.Collect(maps.Values(customers)), nil)
+		FROM unnest($1::text[], $2::bigint[], $3::text[], $4::bigint[], $5::boolean[])
+			AS c (id, spent, warned_on, top_ups, topping_up) WHERE customers.id = c.id`
+	changes := arrays(totals, func(t *total) []any {
+		c := customers[t.customer] // one with several totals repeats, with the same values
+		return []any{c.id, c.spent, c.warnedOn, c.topUps, c.toppingUp}
+	})
+	_, err = query[any](ctx, s, tx, save, changes, nil)
 	return err
 }
 
-// query passes input as JSON in $1, so that any number of rows takes one round trip. It scans each
-// row of the result into the fields that columns returns.
-func query[Row any](ctx context.Context, tx *sql.Tx, text string, input any, columns func(*Row) []any) ([]Row, error) {
-	encoded, err := json.Marshal(input)
-	if err != nil {
-		return nil, err
+// arrays returns an array for each field of the rows. With unnest, one statement then takes them all.
+func arrays[Row any](rows []Row, fields func(*Row) []any) (args []any) {
+	columns := make([][]any, len(fields(&rows[0])))
+	for i := range rows {
+		for j, field := range fields(&rows[i]) {
+			columns[j] = append(columns[j], field)
+		}
 	}
-	rows, err := tx.QueryContext(ctx, text, string(encoded))
+	for _, column := range columns {
+		args = append(args, column)
+	}
+	return args
+}
+
+// query returns a statement's rows, each scanned into its fields.
+func query[Row any](ctx context.Context, s *service, tx *sql.Tx, text string, args []any, fields func(*Row) []any) ([]Row, error) {
+	text, args = s.dialect(text, args)
+	rows, err := tx.QueryContext(ctx, text, args...)
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +168,7 @@ func query[Row any](ctx context.Context, tx *sql.Tx, text string, input any, col
 	var result []Row
 	for rows.Next() {
 		var row Row
-		if err := rows.Scan(columns(&row)...); err != nil {
+		if err := rows.Scan(fields(&row)...); err != nil {
 			return nil, err
 		}
 		result = append(result, row)

@@ -68,6 +68,9 @@ func TestUsage_RejectsABadBatchAndStoresNothing(t *testing.T) {
 			`"customer":"acme",` + at,
 			`"customer":"acme","units":-1,` + at,
 			`"customer":"acme","units":1.5,` + at,
+			`"customer":"acme","units":"1",` + at,
+			`"customer":"acme","units":1,"at":1792494000`,
+			`"customer":17,"units":1,` + at,
 			`"customer":"acme","units":9223372036854775807,` + at,
 			`"customer":"acme","units":9223372036854775808,` + at,
 			`"customer":"acme","units":1`,
@@ -82,7 +85,9 @@ func TestUsage_RejectsABadBatchAndStoresNothing(t *testing.T) {
 			f.wantRejected(good+`{"customer":"acme","id":"`+id+`","units":1,`+at+`}]`, "item 2")
 		}
 		f.wantRejected(good+`null]`, "item 2")
+		f.wantRejected(good+`17]`, "item 2")
 		f.wantRejected(good, "JSON")
+		f.wantRejected(`{}`, "JSON")
 		f.wantRejected(good+strings.Repeat(" ", 1<<20), "1 MiB")
 
 		var large []record
