@@ -102,7 +102,6 @@ func measure(parent testing.TB, build design, records int) time.Duration {
 	handler, counted := build(t)
 	server := httptest.NewServer(handler)
 	defer server.Close()
-	bodies, cents := workload(records)
 
 	ctx, stop := context.WithTimeout(b.Context(), 10*time.Minute)
 	var background sync.WaitGroup
@@ -116,25 +115,31 @@ func measure(parent testing.TB, build design, records int) time.Duration {
 		})
 	}
 
+	send := func(bodies [][]byte, cents int64) {
+		want := counted() + cents
+		var gateways errgroup.Group
+		gateways.SetLimit(4)
+		for _, body := range bodies {
+			gateways.Go(func() error { return postBody(server, body) })
+		}
+		must(b, gateways.Wait())
+
+		for got := counted(); got != want; got = counted() {
+			if got > want {
+				b.Fatalf("counted %d cents, want %d", got, want)
+			}
+			must(b, clock.System().Sleep(ctx, 250*time.Millisecond))
+		}
+	}
+
+	send(workload(4_000)) // opens the connections, and prepares their statements
+	bodies, cents := workload(records)
 	postmaster := t.postmaster()
 	runtime.GC()
+
 	before := cpuTime(postmaster)
-
-	var gateways errgroup.Group
-	gateways.SetLimit(4)
-	for _, body := range bodies {
-		gateways.Go(func() error { return postBody(server, body) })
-	}
-	must(b, gateways.Wait())
-	for counted() < cents {
-		must(b, clock.System().Sleep(ctx, 250*time.Millisecond))
-	}
-
-	took := cpuTime(postmaster) - before
-	if got := counted(); got != cents {
-		b.Fatalf("counted %d cents, want %d", got, cents)
-	}
-	return took
+	send(bodies, cents)
+	return cpuTime(postmaster) - before
 }
 
 // newTrial adds customers whose balances and caps are so high that no top-up or warning is due.

@@ -55,8 +55,7 @@ func (s *service) store(ctx context.Context, tx *sql.Tx, batch []record) error {
 // lockCustomers runs before any write, and locks in one order, so no two batches can deadlock.
 func (s *service) lockCustomers(ctx context.Context, tx *sql.Tx, batch []record) (map[string]*customer, error) {
 	const lock = `SELECT id, zone, open_month, warned_on, daily_cap, paid, spent, top_ups, top_up_after, topping_up
-		FROM customers WHERE id IN (SELECT id FROM unnest($1::text[]) AS sent (id))
-		ORDER BY id FOR NO KEY UPDATE`
+		FROM customers WHERE id IN (SELECT id FROM unnest($1::text[]) AS sent (id)) ORDER BY id FOR NO KEY UPDATE`
 	ids := arrays(batch, func(r *record) []any { return []any{&r.Customer} })
 	locked, err := query(ctx, s, tx, lock, ids, func(c *customer) []any {
 		return []any{&c.id, &c.zoneName, &c.openMonth, &c.warnedOn,
