@@ -40,14 +40,15 @@ func (s *subscription) consume(ctx context.Context, source inbox.Source) (int, e
 	}
 
 	// A failing message in the database must not stop those of other groups at the broker.
-	handled, localErr := s.RunOnce(ctx, s.topic.local)
+	handled, localErr := s.RunOnce(ctx, inbox.FromDatabase(s.topic.local))
 	if handled > 0 {
 		return handled, localErr
 	}
 	if err := s.noteQueued(ctx); err != nil {
 		return 0, errors.Join(localErr, err)
 	}
-	handled, err := s.RunOnce(ctx, behindKept{Source: source, local: s.topic.local})
+	broker := behindKept{Queue: s.topic.queue.(queue.Queue), local: s.topic.local}
+	handled, err := s.RunOnce(ctx, inbox.FromBroker(broker))
 	return handled, errors.Join(localErr, err)
 }
 
@@ -177,14 +178,14 @@ func (c *Client) expireKept(ctx context.Context, topic string) error {
 
 // behindKept is a broker whose messages wait while the database's queue has earlier ones of their group.
 type behindKept struct {
-	inbox.Source
+	queue.Queue
 	local *outbox.Queue
 }
 
 var behindKeptPause = backoff.Doubling{Min: time.Second, Max: time.Minute}
 
 func (b behindKept) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
-	deliveries, err := b.Source.Receive(ctx, name, limit, wait)
+	deliveries, err := b.Queue.Receive(ctx, name, limit, wait)
 
 	var ready []queue.Delivery
 	waits := map[string]bool{}

@@ -6,6 +6,7 @@ package inbox
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
@@ -13,17 +14,53 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// localSource is a [Source] in the database that has the inbox.
-type localSource interface {
-	// AckRecorded could reach a new primary that lacks the handler's commit, so it takes the proof of each
+// LocalQueue is a queue in the database that has the inbox.
+type LocalQueue interface {
+	Queue
+
+	// Ack could reach a new primary that lacks the handler's commit, so it takes the proof of each
 	// message, by receipt.
-	AckRecorded(ctx context.Context, proofs map[string]Proof, deliveries []queue.Delivery) (bool, error)
+	Ack(ctx context.Context, proofs map[string]Proof, deliveries []queue.Delivery) (bool, error)
 
 	// Return makes deliveries due again, and sets the count of each one's deliveries to its Attempt.
 	Return(ctx context.Context, deliveries []queue.Delivery) error
 
 	Lease(queue.Delivery) *Lease
 	OnShard() bool
+}
+
+// FromDatabase returns the source for a queue in the database that has the inbox.
+func FromDatabase(q LocalQueue) Source { return localSource{q} }
+
+type localSource struct{ LocalQueue }
+
+// contexts notes which primary the messages are read from, so that later transactions can detect a failover.
+// A shutdown does not interrupt the receive, because its lease could still commit, and would hide the messages
+// for the visibility timeout.
+func (localSource) contexts(ctx context.Context, records Records) (round, receiving context.Context) {
+	ctx = core.PinLineage(ctx, records.DB)
+	return ctx, ctx
+}
+
+func (l localSource) lease(d queue.Delivery) *Lease { return l.Lease(d) }
+
+// seesDeadLetters is false on a shard, because dead letters are not sharded.
+func (l localSource) seesDeadLetters() bool { return !l.OnShard() }
+
+func (l localSource) acknowledge(ctx context.Context, proofs map[string]Proof, deliveries []queue.Delivery) (bool, error) {
+	return l.Ack(ctx, proofs, deliveries)
+}
+
+// giveBack takes back the count of each delivery, except for the suspects of a failed batch. They come back
+// alone, or a slow failure would be repeated without ever being counted.
+func (l localSource) giveBack(ctx context.Context, r *round, deliveries []queue.Delivery) error {
+	deliveries = slices.Clone(deliveries)
+	for i, d := range deliveries {
+		if !r.suspects[d.Receipt] {
+			deliveries[i].Attempt--
+		}
+	}
+	return l.Return(ctx, deliveries)
 }
 
 // Lease is the queue's row of one message. It stands for all that were received with it, because they

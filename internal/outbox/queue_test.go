@@ -26,11 +26,11 @@ func TestAck_WithoutRecordIsRejectedAfterFailover(t *testing.T) {
 	ctx := core.PinLineage(t.Context(), db)
 	d := queue.Delivery{Subscription: "shipping"}
 
-	if _, err := q.Ack(ctx, d); err != nil {
+	if _, err := q.Ack(ctx, nil, []queue.Delivery{d}); err != nil {
 		t.Fatalf("before the failover: %v", err)
 	}
 	db.lineage = "2"
-	if _, err := q.Ack(ctx, d); retrytype.CodeOf(err) != retrytype.CodeUnavailable {
+	if _, err := q.Ack(ctx, nil, []queue.Delivery{d}); retrytype.CodeOf(err) != retrytype.CodeUnavailable {
 		t.Errorf("after the failover: got %v, want unavailable", err)
 	}
 }
