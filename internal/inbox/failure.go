@@ -114,7 +114,7 @@ func (c *Consumer) forget(ctx context.Context, d queue.Delivery) error {
 // Work implements scheduler.Source for a subscription. It shows the failing messages of any queue,
 // and the waiting ones if they are in the database.
 type Work struct {
-	*scheduler.Gate
+	*scheduler.PauseSwitch
 	Records Records
 	Queued  scheduler.Source // the subscription's messages in the database
 }

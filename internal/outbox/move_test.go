@@ -22,7 +22,7 @@ func newMover(t *testing.T) *mover {
 	m := &mover{process: newProcess(t)}
 	m.Relay = m.Queue.Relay(Config{
 		Lease:   time.Minute,
-		Gate:    &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: m.DB, Clock: m.clock}},
+		Switch:  &scheduler.PauseSwitch{Scheduler: &scheduler.Scheduler{DB: m.DB, Clock: m.clock}},
 		Policy:  new(poison.Policy),
 		Observe: func(string, core.Event) { m.sent++ },
 		Logger:  m.Logger,
@@ -133,7 +133,7 @@ func TestDirect_WritesTheSlotsThatItEmpties(t *testing.T) {
 func TestDirect_MovesNothingWhileTheRelayIsPaused(t *testing.T) {
 	t.Parallel()
 	m := newMover(t)
-	m.must(m.config.Gate.Scheduler.SetPaused(t.Context(), "", "", true))
+	m.must(m.config.Switch.Scheduler.SetPaused(t.Context(), "", "", true))
 	m.wantDirect(m.publish(m.event("paid-1")), 0, true)
 	m.wantQueued("billing")
 }

@@ -90,7 +90,7 @@ func (b *fixture) sendOne(ctx context.Context, m queue.Message) error {
 func (b *fixture) relay(c outbox.Config) *outbox.Relay {
 	b.t.Helper()
 	c.Clock, c.Lease, c.Policy = inOrder{b.clock}, cmp.Or(c.Lease, 15*time.Second), cmp.Or(c.Policy, new(poison.Policy))
-	c.Gate = &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
+	c.Switch = &scheduler.PauseSwitch{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
 	if c.Rand == nil {
 		c.Rand = &counter{n: uint64(len(b.seen))}
 	}
@@ -105,8 +105,8 @@ func maxAttempts(n int) outbox.Config { return outbox.Config{Policy: &poison.Pol
 // failing returns the events that wait for a retry.
 func (b *fixture) failing() (entries []scheduler.Entry) {
 	b.t.Helper()
-	gate := &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
-	err := b.records.Work(gate, nil).Each(b.t.Context(), scheduler.Retrying, func(e scheduler.Entry) bool {
+	pause := &scheduler.PauseSwitch{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
+	err := b.records.Work(pause, nil).Each(b.t.Context(), scheduler.Retrying, func(e scheduler.Entry) bool {
 		entries = append(entries, e)
 		return true
 	})

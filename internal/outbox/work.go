@@ -17,20 +17,20 @@ import (
 
 // Work implements scheduler.Source for an outbox, or for one subscription of a [Queue].
 type Work struct {
-	*scheduler.Gate
+	*scheduler.PauseSwitch
 	table *store.Table[Row]
 	owner string
 	wake  *worker.Signal
 }
 
 // Work returns the unsent events. wake wakes the relay.
-func (r Records) Work(gate *scheduler.Gate, wake *worker.Signal) Work {
-	return Work{gate, events, r.owner, wake}
+func (r Records) Work(pause *scheduler.PauseSwitch, wake *worker.Signal) Work {
+	return Work{pause, events, r.owner, wake}
 }
 
 // Work returns the messages of a subscription.
-func (q *Queue) Work(gate *scheduler.Gate, name string) Work {
-	return Work{gate, queued, name, q.Signal(name)}
+func (q *Queue) Work(pause *scheduler.PauseSwitch, name string) Work {
+	return Work{pause, queued, name, q.Signal(name)}
 }
 
 // position returns the row's ID in a [Work].
