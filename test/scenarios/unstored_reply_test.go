@@ -40,7 +40,7 @@ func wantReplyNamed(u *apptest.TopUp) {
 }
 
 // synctest also fails these tests if the writer's goroutine remains.
-func TestKeptReply_IsStoredWithoutRun(t *testing.T) {
+func TestUnstoredReply_IsStoredWithoutRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		u, down := outageDuringCall(t)
@@ -55,7 +55,7 @@ func TestKeptReply_IsStoredWithoutRun(t *testing.T) {
 	})
 }
 
-func TestKeptReply_WriterRestsAfterLongOutageUntilNextRequest(t *testing.T) {
+func TestUnstoredReply_WriterRestsAfterLongOutageUntilNextRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		u, down := outageDuringCall(t)
@@ -71,7 +71,7 @@ func TestKeptReply_WriterRestsAfterLongOutageUntilNextRequest(t *testing.T) {
 	})
 }
 
-func TestKeptReply_IsNamedByShutdownThatDropsIt(t *testing.T) {
+func TestUnstoredReply_IsNamedByShutdownThatDropsIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		u, _ := outageDuringCall(t)
@@ -87,7 +87,7 @@ func TestKeptReply_IsNamedByShutdownThatDropsIt(t *testing.T) {
 	})
 }
 
-func TestKeptReply_TooManyStopNewCalls(t *testing.T) {
+func TestUnstoredReply_TooManyStopNewCalls(t *testing.T) {
 	t.Parallel()
 	m := apptest.NewMailer(apptest.NewApp(t))
 	m.Database.Intercept = func(name string, call func() error) error {
