@@ -93,7 +93,8 @@ func (e *environment) attach(service *control.Service, tasks func() []extend.Tas
 	service.Manifest.Off = true
 	service.Recorder = e.recorder
 	service.TopicQueue = func(name string) queue.Queue { return e.topics.open(name) }
-	service.NoWaiting, service.FullBatches = true, true
+	service.NoWaiting = true
+	service.FirstBatch = func(batchSize int) int { return batchSize }
 	tasks() // from here on, the client starts no background work by itself
 }
 
