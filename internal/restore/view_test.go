@@ -72,6 +72,20 @@ func TestHeartbeat_IsNotForgottenAfterASlowRead(t *testing.T) {
 	p.wantLoss(lossProven)
 }
 
+func TestAdmit_ComparesWithAHeartbeatThatOnlyAClaimHasRead(t *testing.T) {
+	t.Parallel()
+	p := checkedProcess(t)
+	p.beat()
+	snapshot := p.db.state
+
+	p.db.state.beats++ // another replica's heartbeat
+	p.must(p.claim().Confirm(p.Context()))
+
+	p.db.state = snapshot
+	p.clock.Advance(beatEvery)
+	p.wantError(p.Admit(p.Context(), p.db), ErrUnchecked)
+}
+
 func TestHeartbeat_ThatOnlyAClaimHasReadCounts(t *testing.T) {
 	t.Parallel()
 	p := checkedProcess(t)
