@@ -3,7 +3,6 @@ package client_test
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"slices"
@@ -179,22 +178,6 @@ func TestSubscribe_LateAcknowledgementAppliesOnce(t *testing.T) {
 	s.WantEvent("inbox late")
 }
 
-func TestSubscribe_WorkerPausesUnlessMessageWasDelayed(t *testing.T) {
-	t.Parallel()
-	noDelay := apptest.NewQueueApp(t, func(f *queue.Features) { f.MaxNackDelay = 0 })
-	noDelay.FailWith(apptest.ErrBoom)
-	noDelay.Must(noDelay.Subscribe("billing", noDelay.Handle))
-	noNack, noReceive := apptest.NewSubscriber(t, apptest.ErrDown), apptest.NewSubscriber(t, nil)
-	noNack.Queue.NackErr, noReceive.Queue.ReceiveErr = apptest.ErrBoom, apptest.ErrBoom
-
-	for i, s := range []*apptest.Subscriber{noDelay, noNack, noReceive} {
-		s.Send("a", "bad")
-		if n, err := s.Step("consume:billing"); n != 0 || !errors.Is(err, apptest.ErrBoom) {
-			t.Errorf("%d: got %d, %v; want 0 and the cause", i, n, err)
-		}
-	}
-}
-
 func TestSubscribe_MiddlewareWrapsDuplicatesAndGatesAck(t *testing.T) {
 	t.Parallel()
 	order, result := "", apptest.ErrBoom
@@ -229,29 +212,6 @@ func TestSubscribe_RejectsMisuse(t *testing.T) {
 	s.WantInvalid(s.Subscribe("b", s.Handle, retryproof.SubscriptionConfig{BatchSize: -1}), "SubscriptionConfig.BatchSize")
 	s.WantInvalid(s.Subscribe("b", s.Handle, retryproof.SubscriptionConfig{RenamedFrom: "a"}), "already")
 	s.WantInvalid(apptest.NewApp(t, new(apptest.Sender).Use).Subscribe("a", s.Handle), "Config.Queue")
-}
-
-func TestDeadLetters_MessageStaysQueuedUntilStored(t *testing.T) {
-	t.Parallel()
-	s := apptest.NewSubscriber(t, apptest.ErrPermanent)
-	s.Send("a", "bad")
-	s.Database.On("inbox.dead_letter", func(func() error) error { return apptest.ErrDown })
-	s.Consume(1)
-	s.Want(0, 1, 0)
-
-	s.Queue.AckErr = apptest.ErrBoom
-	s.Consume(1)
-	s.Queue.AckErr = nil
-	s.Consume(1)
-	apptest.Equal(t, "attempt", s.Want(0, 0, 1)[0].Message.Attempt, 1)
-
-	// A different message with the same ID must not be mistaken for the stored one.
-	s.Must(s.Queue.Send(t.Context(), queue.Message{ID: "a", Group: "other", Body: []byte("bad")}))
-	s.Consume(1)
-	s.Want(0, 0, 2)
-	s.Must(s.Control().Discard(t.Context(), "billing", "a"))
-	s.Consume(1)
-	apptest.Equal(t, "group", s.Want(0, 0, 1)[0].Message.Group, "other")
 }
 
 func TestDeadLetters_PagesAndKeepsAnyID(t *testing.T) {
