@@ -133,7 +133,7 @@ func storefrontShowsDeclines(t *testing.T, program string) {
 		p.follow("main a")
 	}
 	p.awaitOrder("open", "Too many")
-	p.await(`!document.getElementById('link').checkVisibility() && document.getElementById('cancel').checkVisibility()`)
+	p.await(`document.getElementById('link').matches(':disabled') && document.getElementById('cancel').checkVisibility()`)
 	p.onPhone("storefront-too-many")
 }
 

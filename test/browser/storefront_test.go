@@ -37,6 +37,10 @@ func TestStorefront_RunsAsInItsGuide(t *testing.T) {
 		"a decline and an open payment": storefrontDoubtsAnEarlierDecline,
 		"a decline and a lost response": storefrontForgetsAnEarlierDecline,
 		"clicks":                        storefrontShowsEachClick,
+		"a second tap":                  storefrontKeepsItsButtonsInPlace,
+		"a late link":                   storefrontIgnoresALateLink,
+		"a stopped navigation":          storefrontEndsAStoppedClick,
+		"errors beside an open link":    storefrontNamesErrorsBesideALink,
 		"every state":                   storefrontShowsEveryState,
 		"restart":                       storefrontRestarts,
 		"sandbox":                       storefrontSandbox,
@@ -127,7 +131,6 @@ func storefrontDoubleClicks(t *testing.T, program string) {
 				const response = await send(path, options)
 				if (options?.method === 'POST' && !path.endsWith('/settle')) {
 					bodies.push(await response.clone().text())
-					if (bodies.length === 2) await new Promise(() => {})
 					await released
 				}
 				return response
@@ -142,7 +145,7 @@ func storefrontDoubleClicks(t *testing.T, program string) {
 			` + p.awaitElement(selector) + `.dispatchEvent(new MouseEvent('click', {detail: 2}))
 			window.fetch = working
 			if (sent) throw new Error('the double click was sent')`)
-		p.press(selector)
+		p.run(p.awaitElement(selector) + `.onclick()`) // a poll during the first may have disabled the button
 		p.await(`bodies.length === 2`)
 		p.run(`if (bodies[0] !== bodies[1]) throw new Error(bodies.join(' and '))`)
 		p.navigateBy(`release()`)

@@ -10,7 +10,7 @@ const nextTask = () => scheduler.postTask(() => {});
 
 // What the page must say of each state of an order, of each failure, and of each state of a request.
 const STATES = {
-  open: /No payment|not charged|started a payment|another card|Too many/,
+  open: /No payment|not charged|started a payment|Unless you have paid since|Too many/,
   processing: /not complete yet/,
   paid: /^Paid/,
   canceled: /^Canceled/,
@@ -21,6 +21,8 @@ const REQUESTS = {
   none: {},
   'in flight': { click: hang, want: /…$/ },
   rejected: { click: respond(400, { code: 'invalid', detail: 'it is wrong' }), want: /: it is wrong\.$/, yieldsToPayment: true },
+  unexplained: { click: respond(429, {}), want: /safely click again/, yieldsToPayment: true },
+  'rate-limited': { click: respond(429, null), read: respond(429, { title: 7 }), want: /not known yet/ },
   unconfirmed: { click: cut, want: /safely click again/, yieldsToPayment: true },
   unreachable: { click: cut, read: cut, want: /not known yet/ },
 };
@@ -50,7 +52,7 @@ async function play(order, stripeWorks, request, button) {
   if (!request.click) return;
 
   window.fetch = (_, { method }) => (method === 'POST' ? request.click() : (request.read ?? read)());
-  element(button).click();
+  element(button).onclick(); // even if it is disabled, because the order may change during a click
   await nextTask();
 }
 
@@ -65,6 +67,7 @@ function problemWith(order, stripeWorks, request, button) {
 
   let want = STATES[order.state];
   if (certainlyUnpaid) want = FAILURES[order.failure];
+  if (order.state === 'open' && order.open_payments === 1 && order.failure) want = FAILURES[order.failure];
   if (unchecked) want = /cannot be checked/;
   if (aboutRequest) want = request.want;
 
@@ -73,7 +76,8 @@ function problemWith(order, stripeWorks, request, button) {
   if (text.includes('been refunded') !== (order.extra_payments[0]?.refund === 'done')) return 'it is wrong about the refund';
   if (/do not pay again/.test(text) && /click again|another card/.test(text)) return 'it contradicts itself';
   if (!unfinished && /cannot be/.test(text)) return 'it doubts an order that has ended';
-  if (element('pay').hidden === (order.state === 'open' && !order.too_many)) return 'the buttons to pay are wrong';
+  const mayPay = !element('pay').hidden && !element('pay').disabled;
+  if (mayPay !== (order.state === 'open' && !order.too_many)) return 'the buttons to pay are wrong';
   if (element('cancel').hidden === unfinished) return 'the button to cancel is wrong';
   return document.querySelectorAll('[role=status], [role=alert]').length === 1 ? '' : 'there are several messages';
 }
