@@ -54,6 +54,28 @@ func TestDefineJob_RequiresAFunctionUnlessStartOnly(t *testing.T) {
 	a.WantInvalid(err, "StartOnly")
 }
 
+func TestStartOnly_WorkerHasFiveMinutesToReturnAfterARestore(t *testing.T) {
+	t.Parallel()
+	web := apptest.NewApp(t)
+	web.Database.Timeline.Store(1)
+	mailer := apptest.NewMailer(web, func(op *apptest.MailOperation) { op.Recovery.StartOnly = true })
+	web.Must(mailer.Start("ann", retryproof.At(apptest.Epoch.Add(24*time.Hour))))
+	rewind := web.Snapshot()
+
+	worker := web.Replica()
+	apptest.NewMailer(worker)
+	apptest.Idle(3*time.Minute, worker, web)
+
+	// The backup is from before the worker's first mark, and the worker is down.
+	rewind()
+	web.SwitchOver()
+	apptest.Idle(4*time.Minute, web)
+	apptest.Equal(t, "conflicts after four minutes", web.Stats().Conflicts, 0)
+
+	apptest.Idle(3*time.Minute, web)
+	apptest.Equal(t, "conflicts after seven minutes", web.Stats().Conflicts, 1)
+}
+
 func TestStartOnly_WorkerThatHasNotRenewedYetIsNotReported(t *testing.T) {
 	t.Parallel()
 	for name, loseTheWorkersMark := range map[string]func(web, worker *apptest.App){

@@ -94,11 +94,18 @@ func (s *Service) ReportAbandoned(ctx context.Context) error {
 	return nil
 }
 
+// abandoned reports whether this process has found that no process runs a queue. A loss of commits can erase
+// the mark of a process that does, so a missing mark counts only once that one would have expired.
+func (s *Service) abandoned(kind, name string) bool {
+	lostAt := s.Scheduler.Restore.Loss().WithoutStatements().RestoredAt()
+	return s.Clock.Now().Sub(lostAt) >= manifest.LiveFor && s.Manifest.Abandoned(kind, name)
+}
+
 // checkDefined returns an error if the service is running, but none of its processes runs the operation.
 func (s *Service) checkDefined(operation string) error {
 	op := s.Operation(operation)
 	runsHere := op != nil && !op.StartOnly
-	if runsHere || !s.Manifest.Abandoned(manifest.Operation, operation) {
+	if runsHere || !s.abandoned(manifest.Operation, operation) {
 		return nil
 	}
 	return errNotDefined(operation, "define it until its requests are finished or canceled")

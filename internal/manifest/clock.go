@@ -12,9 +12,9 @@ type lead struct {
 	seenAt time.Time // by this one
 }
 
-// at returns how far the other clock was ahead, or zero if that observation is older than liveFor.
+// at returns how far the other clock was ahead, or zero if that observation is older than LiveFor.
 func (l lead) at(now time.Time) time.Duration {
-	if now.Sub(l.seenAt).Abs() >= liveFor {
+	if now.Sub(l.seenAt).Abs() >= LiveFor {
 		return 0
 	}
 	return l.runAt.Sub(l.seenAt)

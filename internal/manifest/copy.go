@@ -24,7 +24,7 @@ func RunningService(ctx context.Context, db store.DB, c clock.Clock) (string, er
 	marks := map[string]time.Time{}
 	for _, m := range all {
 		marks[m.Service] = m.lastMark()
-		if c.Now().Sub(m.lastMark()) < liveFor {
+		if c.Now().Sub(m.lastMark()) < LiveFor {
 			until = c.Now().Add(watchFor)
 		}
 	}
