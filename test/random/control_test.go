@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/memory"
 )
 
 func TestOracle_AcceptsAnUnknownOutcomeOnlyWithAReason(t *testing.T) {
@@ -81,20 +82,34 @@ func TestOracle_AcceptsALostOutcomeOnlyFromAnUnawareCache(t *testing.T) {
 	replay := response{status: succeeded, troubled: true}
 
 	for name, c := range map[string]struct {
-		plan    plan
-		told    response
-		unaware bool
-		want    bool
+		plan                  plan
+		told                  response
+		formerPrimary, logged bool // the replica still uses the former primary, or has logged the loss
+		calm                  bool // every replica has had time to notice the snapshot
+		want                  bool
 	}{
-		"the loss is unnoticed":  {plan: cache, told: replay, unaware: true, want: true},
-		"the loss is noticed":    {plan: cache, told: replay},
-		"the record can be read": {plan: cache, told: response{status: succeeded}, unaware: true},
-		"another outcome":        {plan: cache, told: response{status: failed, troubled: true}, unaware: true},
-		"strong claims":          {plan: plan{keyStore: true, strongClaims: true}, told: replay, unaware: true},
-		"no key store":           {told: replay, unaware: true},
+		"the snapshot is unnoticed": {plan: cache, told: replay, want: true},
+		"the failover is unnoticed": {plan: cache, told: replay, calm: true, formerPrimary: true, want: true},
+		"the loss is logged":        {plan: cache, told: replay, logged: true},
+		"it must have been noticed": {plan: cache, told: replay, calm: true},
+		"the record can be read":    {plan: cache, told: response{status: succeeded}},
+		"another outcome":           {plan: cache, told: response{status: failed, troubled: true}},
+		"strong claims":             {plan: plan{keyStore: true, strongClaims: true}, told: replay},
+		"no key store":              {told: replay},
 	} {
-		w := &world{plan: c.plan}
-		if got := w.mayBeCached(c.told, succeeded, c.unaware); got != c.want {
+		w, j, r, current := &world{plan: c.plan}, &job{}, &replica{connection: &connection{}}, memory.New()
+		j.note(func(f *facts) { f.lostOutcome = succeeded })
+		w.lossUnnoticed.Store(!c.calm)
+
+		r.connection.last.Store(&primary{database: current})
+		if c.formerPrimary {
+			r.connection.last.Store(&primary{database: memory.New()})
+		}
+		if c.logged {
+			r.logger().Error("the database has lost commits", "evidence", "the counter went back")
+		}
+
+		if got := w.watchCache(j, r, current)(c.told); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
@@ -109,8 +124,24 @@ func TestOracle_RejectsAFailureAfterTheCallThatWasQueued(t *testing.T) {
 	}
 
 	for sentAt, want := range map[int64]bool{105: true, 115: false} {
-		if got := queued.reopenedAfter(response{sentAt: time.Unix(sentAt, 0)}); got != want {
+		if got := queued.reopenedAfter(response{sentAt: time.Unix(sentAt, 0), at: time.Unix(sentAt, 0)}); got != want {
 			t.Errorf("sent at %d: got %v, want %v", sentAt, got, want)
+		}
+	}
+}
+
+func TestOracle_RejectsAFailureFromBeforeTheCallThatFailed(t *testing.T) {
+	t.Parallel()
+	told := response{sentAt: time.Unix(70, 0), at: time.Unix(80, 0)}
+
+	for firstCall, want := range map[int64]bool{
+		75:  true,
+		90:  false,
+		110: true, // the job had failed without a call, as by expiring
+	} {
+		f := facts{decisions: []*decision{{at: time.Unix(100, 0), reopens: true}}, calls: []call{{began: time.Unix(firstCall, 0)}}}
+		if got := f.reopenedAfter(told); got != want {
+			t.Errorf("first call at %d: got %v, want %v", firstCall, got, want)
 		}
 	}
 }

@@ -47,6 +47,8 @@ type replica struct {
 	offline  spell
 	frozen   spell
 
+	loggedLoss atomic.Bool // it has logged that the database has lost commits
+
 	mu           sync.Mutex
 	claims       map[retrytype.ID]bool // the attempts whose end it has not stored
 	claimedAt    sync.Map              // by ID, when its latest claim has committed

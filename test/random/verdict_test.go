@@ -47,9 +47,13 @@ func (f facts) calledAgain() (times int) {
 }
 
 // reopenedAfter reports whether the job had failed, and an operator's "call again" may have taken that
-// back only after the request of r was sent.
+// back only after the request of r was sent. If the failure has followed a call, r cannot precede that.
 func (f facts) reopenedAfter(r response) bool {
 	return slices.ContainsFunc(f.decisions, func(d *decision) bool {
+		if len(f.calls) > 0 && r.at.Before(f.calls[0].began) && f.calls[0].began.Before(d.at) {
+			return false
+		}
+
 		reportedDone := !d.doneAt.IsZero() && r.sentAt.After(d.doneAt)
 		called := slices.ContainsFunc(f.calls, func(c call) bool { return c.began.After(d.at) && c.began.Before(r.sentAt) })
 		return d.reopens && !reportedDone && !called
