@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -33,6 +34,46 @@ func (e *endless) Read(_ context.Context, limit int) ([]event, stream.Position, 
 func BenchmarkEvents(b *testing.B) {
 	p := program
 	p.Fingerprint = func(s sale) uint32 { return uint32(s.Amount) }
+	countEvents(b, p)
+}
+
+// labeled is a total with a text value, which the job must check after each Step.
+type labeled struct {
+	total
+	Label string
+}
+
+var labeledTotals = stream.NewTables("labeled", func(t *labeled, c *store.Columns) {
+	store.Text(c, "merchant", &t.Merchant)
+	store.Text(c, "day", &t.Day)
+	store.Text(c, "currency", &t.Currency)
+	c.Key()
+	c.Changes()
+	store.Int(c, "total", &t.Total)
+	store.Int(c, "count", &t.Count)
+	store.Text(c, "label", &t.Label)
+})
+
+// BenchmarkValues compares results with and without a text value. Both use the default fingerprint.
+func BenchmarkValues(b *testing.B) {
+	b.Run("plain", func(b *testing.B) {
+		p := program
+		p.Fingerprint = nil
+		countEvents(b, p)
+	})
+	b.Run("text", func(b *testing.B) {
+		countEvents(b, stream.Program[labeled, sale]{
+			Tables: labeledTotals,
+			Row: func(s sale) (labeled, error) {
+				key, err := program.Row(s)
+				return labeled{total: key}, err
+			},
+			Step: func(t labeled, s sale) labeled { return labeled{program.Step(t.total, s), s.Merchant} },
+		})
+	})
+}
+
+func countEvents[R comparable](b *testing.B, p stream.Program[R, sale]) {
 	job, err := stream.New(memory.New(), &endless{}, p, stream.Config{SingleProcess: true})
 	if err != nil {
 		b.Fatal(err)
