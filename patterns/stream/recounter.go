@@ -158,7 +158,13 @@ func (r *recounter[R, E]) start(ctx context.Context, a *attempt[R, E]) {
 
 func (r *recounter[R, E]) call(ctx context.Context, key R, upTo Position) (_ R, err error) {
 	defer clip.Recover(&err, clip.PanicError)
-	return r.recount(ctx, key, upTo)
+	row, err := r.recount(ctx, key, upTo)
+	if err != nil {
+		return row, err
+	}
+
+	// A function that misses the error of a canceled query, such as that of Rows.Err, returns a partial sum.
+	return row, context.Cause(ctx)
 }
 
 // collect applies the recounts that have returned, and gives up those that have timed out or are void.
