@@ -111,7 +111,7 @@ func (a *Audit[R, E]) checkAgainstCheckpoint() (v violations) {
 	}
 
 	for i, c := range cells {
-		want := saved[R]{job: c.job, row: c.key}
+		want := saved[R]{row: c.key}
 		if s := tables.state.Decode("", found[i+1]); s != nil {
 			want = *s
 		}
