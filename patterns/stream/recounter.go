@@ -11,7 +11,9 @@ import (
 
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/store"
 )
 
 const (
@@ -82,8 +84,8 @@ func (r *recounter[R, E]) beginDue(ctx context.Context) (begun int, _ error) {
 		return 0, err
 	}
 
-	for len(r.attempts) < maxRecounts {
-		key, ok := r.next(now)
+	for places := r.places(); len(r.attempts) < places; {
+		key, ok := r.next(now, min(maxRetries, places-1))
 		if !ok {
 			break
 		}
@@ -100,6 +102,17 @@ func (r *recounter[R, E]) beginDue(ctx context.Context) (begun int, _ error) {
 		begun++
 	}
 	return begun, nil
+}
+
+// places returns how many recounts may run concurrently. Each may hold a connection of the application's
+// pool. If they held all, the job could not read or renew its lease, and a takeover would void them.
+func (r *recounter[R, E]) places() int {
+	if db, ok := core.As[store.Pooled](r.job.db); ok {
+		if _, size := db.ConnectionPool(); size > 2 { // SQLite reports 2, but does not limit its readers
+			return min(maxRecounts, size-1)
+		}
+	}
+	return maxRecounts
 }
 
 // scan refills r.due. It goes on where it stopped, so marks that stay, such as those of failing results,
@@ -125,9 +138,9 @@ func (r *recounter[R, E]) scan(ctx context.Context, now time.Time) error {
 }
 
 // next removes the next result to recount from r.retries or r.due. ok is false if there is none.
-func (r *recounter[R, E]) next(now time.Time) (key R, ok bool) {
+func (r *recounter[R, E]) next(now time.Time, retryPlaces int) (key R, ok bool) {
 	retrying := len(r.failures) - len(r.retries) // see the invariants
-	if len(r.retries) > 0 && !now.Before(r.retries[0].at) && retrying < maxRetries {
+	if len(r.retries) > 0 && !now.Before(r.retries[0].at) && retrying < retryPlaces {
 		key, r.retries = r.retries[0].key, r.retries[1:]
 		return key, true
 	}
