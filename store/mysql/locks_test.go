@@ -45,6 +45,7 @@ func awaitSessionsAtTable(t *testing.T, handle *sql.DB, n int) {
 	}
 }
 
+// Only MySQL can fail this, in the group versions. MariaDB notices that the client has gone.
 func TestTransact_LeavesNoSessionBehindAWaitingMigration(t *testing.T) {
 	t.Parallel()
 	handle := connect(t, newDSNWith(t, "CREATE, ALTER, INDEX, DROP"))
