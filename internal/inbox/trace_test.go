@@ -2,7 +2,11 @@ package inbox
 
 // The files in testdata are the consumer's specification. A trace is a paragraph about one subscription. Its
 // plain lines list what happens to it, and the lines that begin with ">" show what the consumer does.
-// [trace.apply] has the events. After an intended change, rewrite the traces and review the diff:
+// "deliver a/g@2" is the second delivery of message a in group g. "a fails" sets what a's handler does from
+// now on, and "inbox.dead_letter down" what that call to the database does. A round ends with the number of
+// messages that it has settled, by an ack or a nack, and the size of the next batch.
+//
+// [trace.apply] has the other events. After an intended change, rewrite the traces and review the diff:
 //
 //	go test ./internal/inbox -run Traces -update
 
