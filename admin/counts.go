@@ -28,7 +28,7 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		if !onlyStartsSaga(rec, rec.Stage(now)) {
 			queues[id].Counts[rec.Stage(now)]++
 		}
-		if rec.Stage(now) == engine.StageUnknown && a.requestOfOperation(rec).Next.Verdict == noAction {
+		if rec.Stage(now) == engine.StageUnknown && !a.requestOfOperation(rec).Next.NeedsOperator {
 			queues[id].Recovering++
 		}
 		if !rec.State.Final() {

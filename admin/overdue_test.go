@@ -335,3 +335,45 @@ func TestActions_PromiseNothingWhileTheyAreQueued(t *testing.T) {
 		equal(t, page+" says where to look", s.shows(page, "10 min ago</time>. If it stays queued"), true)
 	}
 }
+
+func TestNext_NamesASubscriptionThatNoProcessRuns(t *testing.T) {
+	t.Parallel()
+	q := newHeldQueue(t, kindsOfWork["message"], retryproof.RecoveryConfig{})
+	q.start()
+	q.clock.Advance(time.Hour)
+
+	console := q.withoutCode()
+	next := must(console.Request(t.Context(), q.pages()[0].ID)).Next
+	equal(t, "verdict", next.Verdict, "Start a worker.")
+	equal(t, "on the overview", rowsOf(t, console, "work")["Not running"].Tone, admin.Warning)
+}
+
+// In an outage, the repeats of a call with a key are usually overdue, and each one's page says to leave it alone.
+func TestOverview_SendsNoOperatorAfterCallsThatWillBeRepeated(t *testing.T) {
+	t.Parallel()
+	q := newHeldQueue(t, kindsOfWork["operation with a key"], retryproof.RecoveryConfig{})
+	q.attemptSome(1, errTimeout)
+	q.clock.Advance(3 * time.Minute)
+
+	console := q.withoutCode()
+	equal(t, "its page", strings.Contains(q.pages()[1].Next.Text, "Do not do this work by hand"), true)
+	equal(t, "listed as overdue", rowsOf(t, console, "work")["Overdue"].Tone, admin.Warning)
+	equal(t, "advice", rowsOf(t, console, "work: 1 unknown")["Unknown"].Detail,
+		"The service has planned further attempts to find the outcome.")
+}
+
+func TestNext_AdvisesAPauseBehindALargeBacklog(t *testing.T) {
+	t.Parallel()
+	q := newHeldQueue(t, kindsOfWork["operation without a key"], retryproof.RecoveryConfig{})
+	q.attemptSome(2500, errTimeout)
+	for range 3 {
+		q.clock.Advance(2 * time.Minute)
+		q.step("manifest")
+		q.step(q.task)
+	}
+
+	console := q.withoutCode()
+	untried := must(console.Work(t.Context(), "waiting", admin.Filter{})).Items[0].ID
+	next := must(console.Request(t.Context(), untried)).Next
+	equal(t, fmt.Sprint(next), strings.HasPrefix(next.Verdict, "Pause"), true)
+}

@@ -98,8 +98,8 @@ func (v *view) waitingQueues(ctx context.Context, s *summary) (urgent, normal []
 	defer cancel()
 
 	for _, q := range s.Queues {
-		notRunning, failing := slices.Contains(s.Status.NotRunning, q.ID), slices.Contains(s.Status.FailingQueues, q.ID)
-		causes, err := v.admin.waitCauses(ctx, q, notRunning, failing)
+		notRunning := slices.Contains(s.Status.NotRunning, q.ID) || q.Stopped && q.Load.Due > 0 // Status omits subscriptions
+		causes, err := v.admin.waitCauses(ctx, q, notRunning, slices.Contains(s.Status.FailingQueues, q.ID))
 		if err != nil {
 			return nil, nil, err
 		}

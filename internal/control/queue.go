@@ -47,7 +47,7 @@ type Queue struct {
 	// Topic is the named topic that a subscription reads.
 	Topic string `json:"topic,omitempty"`
 
-	// Stopped is what [Service.NotRunning] would report if the queue had work.
+	// Stopped reports that no process runs the queue. A schedule has its own field for that.
 	Stopped bool `json:"-"`
 
 	Load   Load             `json:"-"`
@@ -205,7 +205,7 @@ func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 		if runs && !q.Paused {
 			q.consumedAt = now
 		}
-		q.Stopped = !runs && q.Kind != manifest.Subscription && q.Kind != periodic.Kind
+		q.Stopped = !runs && q.Kind != periodic.Kind
 		if err := s.addSchedule(ctx, q, stored); err != nil {
 			return nil, err
 		}
