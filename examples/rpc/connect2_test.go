@@ -195,3 +195,66 @@ func TestTxMiddleware_CommitsOnlyAUnarySuccessOfConnect2(t *testing.T) {
 		}
 	}
 }
+
+func TestConnect2_PanicRollsBackAndFreesKey(t *testing.T) {
+	t.Parallel()
+	o, panics := newOrders(t), true
+	place := unary("Place", func(ctx context.Context, _ *shop.Order) (*shop.Receipt, error) {
+		err := o.debit(ctx)
+		if panics {
+			panic("nil map")
+		}
+		return &shop.Receipt{Id: 1}, err
+	})
+	recoverPanic := func(next connect.ServerFunc) connect.ServerFunc {
+		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) (err error) {
+			defer func() {
+				if recover() != nil {
+					err = connect.NewError(connect.CodeInternal, "recovered")
+				}
+			}()
+			return authenticateConnect2(next)(ctx, spec, stream)
+		}
+	}
+	server, err := rpc.NewConnectServer(o.client, recoverPanic)
+	check(t, err)
+	server.Register(place)
+	call := connect2Client(o, connectinprocess.New(server))
+
+	if got := call(t.Context(), "Place", "k", tea); got.code != codes.Internal || o.events(t) != 0 {
+		t.Errorf("got %+v and %d events, want INTERNAL and none", got, o.events(t))
+	}
+	panics = false
+	if got := call(t.Context(), "Place", "k", tea); got.code != codes.OK || got.replayed || o.events(t) != 1 {
+		t.Errorf("the retry: got %+v and %d events, want a first success", got, o.events(t))
+	}
+}
+
+func TestConnect2_CommitsAfterTheClientHasCanceled(t *testing.T) {
+	t.Parallel()
+	o := newOrders(t)
+	first, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	place := unary("Place", func(ctx context.Context, _ *shop.Order) (*shop.Receipt, error) {
+		cancel()
+		return &shop.Receipt{Id: 1}, o.debit(ctx)
+	})
+	served := make(chan struct{}, 2)
+	notify := func(next connect.ServerFunc) connect.ServerFunc {
+		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
+			defer func() { served <- struct{}{} }()
+			return authenticateConnect2(next)(ctx, spec, stream)
+		}
+	}
+	server, err := rpc.NewConnectServer(o.client, notify)
+	check(t, err)
+	server.Register(place)
+	call := connect2Client(o, connectinprocess.New(server))
+
+	call(first, "Place", "k", tea)
+	<-served
+	if got := call(t.Context(), "Place", "k", tea); !got.replayed || o.events(t) != 1 {
+		t.Errorf("got %+v and %d events, want a replay of the one commit", got, o.events(t))
+	}
+}
