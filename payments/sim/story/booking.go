@@ -315,7 +315,7 @@ func (f *flight) finish(t time.Duration) {
 	if refunds := st.w.Processor().Refunds(); len(refunds) > 0 {
 		st.setFinal("refunds", listOf(refunds, func(r emulator.RefundRecord) string {
 			return fmt.Sprintf("%s (%s) %s at %s", st.names.refund(r.ID), st.names.key(r.Key),
-				amount(r.Amount), at(r.At))
+				dollars(r.Amount), at(r.At))
 		}))
 	}
 

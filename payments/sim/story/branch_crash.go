@@ -179,12 +179,12 @@ var crashBranches = []scenario{{
 // it.
 func expectCharge(p Params, r *Result, at time.Duration, attempts int) {
 	r.expectCharges(charge(p, "pay_7:charge", at))
-	r.check("total charged", r.ChargedTotal, p.Amount)
+	r.expectTotal(p, 1)
 	r.expectRequests(attempts)
 	r.expectViolation("none")
 	r.expectCredits(p, 1)
 	r.expectBalance(p, 1)
-	r.check("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: 1})
+	r.check("notifications", r.Notifications, Notifications{Shown: 1, Alerts: 1})
 }
 
 // expectTakeover checks that the phone's retry (A2) takes over the PENDING payment that the first

@@ -120,7 +120,7 @@ func expectNoGuard(p Params, r *Result) {
 	}
 
 	r.expectCharges(charges...)
-	r.check("total charged", r.ChargedTotal, p.Amount*int64(len(charges)))
+	r.expectTotal(p, len(charges))
 	summary := q.responseTo(p, p.RetryAt)
 	if len(charges) == 2 && 2*p.PSPLatency > p.Deadline {
 		summary = "202 PROCESSING" // the second payment also times out

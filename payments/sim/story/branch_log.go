@@ -129,7 +129,7 @@ func expectLog(transactional, open bool) expectation {
 		// Only the first delivery causes a push notification.
 		r.check("pushes", r.times("push"), deliveries[:min(1, len(deliveries))])
 		expectEnd(p, r)
-		r.check("total charged", r.ChargedTotal, p.Amount)
+		r.expectTotal(p, 1)
 		r.expectViolation("none")
 	}
 }

@@ -176,7 +176,7 @@ var mainBranch = scenario{
 // The snapshots P1 and P2 are taken after those two requests.
 func expectSettlement(p Params, r *Result, q prediction) {
 	r.expectCharges(firstCharge(p))
-	r.check("total charged", r.ChargedTotal, p.Amount)
+	r.expectTotal(p, 1)
 	r.expectResponse("A1′, the network duplicate", "A1′",
 		choose(p.CopyAt < q.leaseEnd, "409 in-progress", "202 PROCESSING"), p.CopyAt)
 	r.expectResponse("A2, the phone's retry", "A2", q.responseTo(p, p.ClientTimeout), p.ClientTimeout)
@@ -237,7 +237,7 @@ func expectDelivery(p Params, r *Result, q prediction) {
 	// P4 is checked only if the redelivery comes before the relay's last run.
 	if work := p.WorkAt + p.Visibility; work < p.RelayLastAt {
 		credits, alerts := min(1, q.deliveries.countUntil(work)), q.alerts.countUntil(work)
-		r.check("P4: m1", p4.Balances[merchant], p.Opening+p.Amount*credits)
+		r.check("P4: m1", dollars(p4.Balances[merchant]), dollars(p.Opening+p.Amount*credits))
 		r.check("P4: notifications shown, alerts",
 			fmt.Sprint(p4.Notifications.Shown, p4.Notifications.Alerts),
 			fmt.Sprint(min(1, alerts), alerts))

@@ -58,7 +58,7 @@ func expectDuplicates(d dedup) expectation {
 
 		r.check("the sends", r.Sends, want)
 		expectDelivery(p, r, q)
-		r.check("total charged", r.ChargedTotal, p.Amount)
+		r.expectTotal(p, 1)
 	}
 }
 
@@ -110,17 +110,16 @@ var notificationBranches = []scenario{{
 // after the relay's last send (event 19).
 func expectPushes(replaced bool) expectation {
 	return func(p Params, r *Result) {
-		show := func(n Notifications) string { return fmt.Sprintf("%d shown, %d alerts", n.Shown, n.Alerts) }
-		want := func(at time.Duration) string {
+		want := func(at time.Duration) Notifications {
 			n := predict(p, byID).deliveries.countUntil(at)
-			return show(Notifications{Shown: choose(replaced, min(n, 1), n), Alerts: n})
+			return Notifications{Shown: choose(replaced, min(n, 1), n), Alerts: n}
 		}
 
 		second := p.WorkAt + p.Visibility
 		if second < p.RelayLastAt {
-			r.check("after 18: the screen", show(r.snapshot("P4").Notifications), want(second))
+			r.check("after 18: the screen", r.snapshot("P4").Notifications, want(second))
 		}
-		r.check("after 19: the screen", show(r.Notifications), want(max(p.RelayLastAt, second)))
+		r.check("after 19: the screen", r.Notifications, want(max(p.RelayLastAt, second)))
 		r.expectBalance(p, 1)
 		r.expectCredits(p, 1)
 	}

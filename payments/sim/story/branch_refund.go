@@ -25,7 +25,7 @@ func (st *stage) describeRefund(at time.Duration) (op, what string) {
 	for _, r := range st.w.Processor().Refunds() {
 		if r.At.Sub(sim.Epoch) == at {
 			return "charge", fmt.Sprintf("refunds %s, %s, key %s", st.names.refund(r.ID),
-				amount(r.Amount), st.names.key(r.Key))
+				dollars(r.Amount), st.names.key(r.Key))
 		}
 	}
 	return "replay", "duplicate key: replays its response, no new refund"
@@ -190,8 +190,8 @@ func expectRefund(p Params, r *Result) {
 	// it.
 	r.check("PSP requests with the refund's key", refund.Requests, 2+p.RetryBudget)
 	r.check("refunds that the PSP made",
-		fmt.Sprintf("%s %s at %s", refund.PSPID, amount(refund.Amount), refund.At),
-		fmt.Sprintf("re_1 %s at %s", amount(p.Amount), Seconds(arrived+p.PSPLatency)))
+		fmt.Sprintf("%s %s at %s", refund.PSPID, dollars(refund.Amount), refund.At),
+		fmt.Sprintf("re_1 %s at %s", dollars(p.Amount), Seconds(arrived+p.PSPLatency)))
 	r.check("operator alert", r.times("alert"), instants{recoveryAt(p, p.RetryBudget) + recoveryTimeout})
 	var stays instants
 	for i := range p.RetryBudget + 1 {
@@ -202,10 +202,10 @@ func expectRefund(p Params, r *Result) {
 	r.expectFinal("unknown refunds that the reconciliation settled", "1")
 	r.expectFinal("unknown payments that the reconciliation settled", "0")
 	r.check("m1, credited and debited", creditList(r.Credits),
-		fmt.Sprintf("%s to m1 for ev_7, %s to m1 for pay_7:cancel:SUCCEEDED", amount(p.Amount),
-			amount(-p.Amount)))
-	r.check("before the reconciliation: m1", r.snapshot("at night").Balances[merchant],
-		p.Opening+p.Amount)
+		fmt.Sprintf("%s to m1 for ev_7, %s to m1 for pay_7:cancel:SUCCEEDED", dollars(p.Amount),
+			dollars(-p.Amount)))
+	r.check("before the reconciliation: m1", dollars(r.snapshot("at night").Balances[merchant]),
+		dollars(p.Opening+p.Amount))
 	r.expectBalance(p, 0)
 	r.check("notifications shown, for the payment and the refund", r.Notifications.Shown, 2)
 	r.expectViolation("none")

@@ -186,7 +186,7 @@ func expectFailure(lostCharges, lostCredits int) expectation {
 
 		want := []Charge{firstCharge(p), charge(p, "pay_7:R2:1", p.TakeoverAt+p.PSPLatency)}
 		r.expectCharges(want[:charges]...)
-		r.check("total charged", r.ChargedTotal, p.Amount*int64(charges))
+		r.expectTotal(p, charges)
 		requests := mapSlice(r.Charges, func(c Charge) int { return c.Requests })
 		r.check("requests with each key", requests, attempts[:charges])
 		r.check("credits", len(r.Credits), credits)
@@ -200,7 +200,7 @@ func expectFailure(lostCharges, lostCredits int) expectation {
 		}
 
 		r.check("deliveries from R2's queue and R1's backlog", r.times("receive"), leftover)
-		r.check("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: 1})
+		r.check("notifications", r.Notifications, Notifications{Shown: 1, Alerts: 1})
 		r.expectResponse("A3, hours later, in R2", "A3", "201 SUCCEEDED", p.RetryAt)
 		violation := "none"
 		switch {
@@ -264,9 +264,9 @@ func expectClaims(p Params, r *Result, both bool) {
 	r.expectCharges(firstCharge(p))
 	r.expectCredits(p, credits)
 	r.check("m1 in both Regions after replication", r.final("m1 in R1")+" "+r.final("m1 in R2"),
-		amount(balance)+" "+amount(balance))
+		dollars(balance)+" "+dollars(balance))
 	r.expectRequests(calls)
-	r.check("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: int64(credits)})
+	r.check("notifications", r.Notifications, Notifications{Shown: 1, Alerts: int64(credits)})
 	r.expectViolation(violation)
 }
 
@@ -340,7 +340,7 @@ func expectWindows(p Params, r *Result) {
 	r.check("duplicate reminder in R2", r.final("again in R2"),
 		"new to the cache, new to the log")
 	expectEnd(p, r)
-	r.check("total charged", r.ChargedTotal, p.Amount)
+	r.expectTotal(p, 1)
 	r.check("alerts", r.Notifications.Alerts, 1)
 	r.expectViolation("none")
 }

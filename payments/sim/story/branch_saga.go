@@ -92,7 +92,7 @@ var sagaBranches = []scenario{{
 		back := chargeSentAt(p) + 3*p.PSPLatency + 2*p.Network
 		r.expectResponse("A1", "A1", "409 UNDONE", 0)
 		r.expectFinal("refunds",
-			fmt.Sprintf("re_1 (book_7:refund) %s at %s", amount(p.Amount), Seconds(back)))
+			fmt.Sprintf("re_1 (book_7:refund) %s at %s", dollars(p.Amount), Seconds(back)))
 		expectFlight(p, r, "UNDONE", "FREE", 1,
 			"seat SUCCEEDED, charge SUCCEEDED, ticket FAILED, refund SUCCEEDED, release SUCCEEDED")
 		r.expectViolation("none")

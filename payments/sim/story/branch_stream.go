@@ -164,7 +164,7 @@ var streamBranches = []scenario{{
 	steps:       restoreSteps,
 	measures:    []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
-		expectBrokenRestore(p, r, "full-flush", sinkWith(p, 1)+", m2 "+amount(p.DeclinedAmount))
+		expectBrokenRestore(p, r, "full-flush", sinkWith(p, 1)+", m2 "+dollars(p.DeclinedAmount))
 	},
 }, {
 	id:    "tag-by-completion",
@@ -176,7 +176,7 @@ var streamBranches = []scenario{{
 	steps:       restoreSteps,
 	measures:    []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
-		expectBrokenRestore(p, r, "barrier-tag", sinkWith(p, 1)+", m2 "+amount(p.DeclinedAmount))
+		expectBrokenRestore(p, r, "barrier-tag", sinkWith(p, 1)+", m2 "+dollars(p.DeclinedAmount))
 	},
 }, {
 	id:    "seen-outside",
@@ -247,7 +247,7 @@ var streamBranches = []scenario{{
 			want += p.Amount
 		}
 		r.check("by processing time", r.final("old changes again, without event-time-expiry"),
-			"m1 "+amount(want))
+			"m1 "+dollars(want))
 		r.check("by event time", r.final("old changes again"), sinkWith(p, 1))
 	},
 }, {
@@ -270,7 +270,7 @@ var streamBranches = []scenario{{
 }}
 
 // sinkWith returns the stream job's expected output when it has counted the payment n times.
-func sinkWith(p Params, n int64) string { return "m1 " + amount(p.Opening+n*p.Amount) }
+func sinkWith(p Params, n int64) string { return "m1 " + dollars(p.Opening+n*p.Amount) }
 
 // expectBrokenRestore checks the final totals of the correct stream job and of the one without the
 // safeguard named rule, whose expected output is broken.
@@ -289,11 +289,11 @@ func expectRestore(p Params, r *Result) {
 	r.check("S1: the sink is updated after stream_delay", slices.Contains(r.times("sink"), readAt(p)),
 		true)
 	r.check("S2: version 1 counts a declined payment", r.final("S2"),
-		right+", m2 "+amount(p.DeclinedAmount))
+		right+", m2 "+dollars(p.DeclinedAmount))
 	r.check("S3: version 2 resets the sink", r.final("S3"), before)
 	r.check("S4: the replay", r.final("S4"), right)
 	r.check("P5: the sink", sinkList(r.snapshot("P5").Sink), right)
-	r.check("the sink at the end", r.Sink, map[string]int64{merchant: p.Opening + p.Amount})
+	r.check("the sink at the end", sinkList(r.Sink), sinkWith(p, 1))
 }
 
 // expectHorizon checks that the stream job does not count a duplicate of the payment. It rejects

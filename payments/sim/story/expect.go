@@ -56,7 +56,7 @@ func (r *Result) expectCredits(p Params, n int) {
 
 // expectBalance checks that the merchant's balance has grown by n payments.
 func (r *Result) expectBalance(p Params, n int) {
-	r.check("final balance of m1", r.Balances[merchant], p.Opening+p.Amount*int64(n))
+	r.check("final balance of m1", dollars(r.Balances[merchant]), dollars(p.Opening+p.Amount*int64(n)))
 }
 
 // expectFinal checks the named entry of r.Finals.
@@ -183,10 +183,10 @@ func listOf[T any](list []T, text func(T) string) string {
 	return cmp.Or(strings.Join(mapSlice(list, text), ", "), "none")
 }
 
-// chargeList formats charges as "ch_1 (pay_7:charge) 3,000 at 0.28, …".
+// chargeList formats charges as "ch_1 (pay_7:charge) $30.00 at 0.28, …".
 func chargeList(list []Charge) string {
 	return listOf(list, func(c Charge) string {
-		return fmt.Sprintf("%s (%s) %s at %s", c.ID, cmp.Or(c.Key, "without a key"), amount(c.Amount),
+		return fmt.Sprintf("%s (%s) %s at %s", c.ID, cmp.Or(c.Key, "without a key"), dollars(c.Amount),
 			c.At)
 	})
 }
@@ -200,7 +200,7 @@ func transitionList(list ...Transition) string {
 
 func creditList(list []Credit) string {
 	return listOf(list, func(c Credit) string {
-		return fmt.Sprintf("%s to %s for %s", amount(c.Amount), c.Merchant, c.Event)
+		return fmt.Sprintf("%s to %s for %s", dollars(c.Amount), c.Merchant, c.Event)
 	})
 }
 

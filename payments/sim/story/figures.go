@@ -2,7 +2,6 @@ package story
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -86,7 +85,7 @@ func refunded(_ Params, r *Result) figure {
 // duplicate, a missing notification or an avoidable alert is a violation.
 func notified(p Params, r *Result) figure {
 	n := r.Notifications
-	f := figure{value: fmt.Sprintf("%d shown, %s", n.Shown, plural(n.Alerts, "alert"))}
+	f := figure{value: n.String()}
 
 	// No design can avoid a second alert if the worker crashes just after its push.
 	unavoidable := int64(len(predict(p, byID).alerts))
@@ -114,10 +113,10 @@ func sinkTotals(p Params, r *Result) figure {
 	return f
 }
 
-// sinkList formats totals as "m1 15,000, m2 500".
+// sinkList formats totals as "m1 $150.00, m2 $5.00".
 func sinkList(sink map[string]int64) string {
 	merchants := slices.Sorted(maps.Keys(sink))
-	return listOf(merchants, func(m string) string { return m + " " + amount(sink[m]) })
+	return listOf(merchants, func(m string) string { return m + " " + dollars(sink[m]) })
 }
 
 func booked(_ Params, r *Result) figure { return figure{value: r.final("the saga")} }

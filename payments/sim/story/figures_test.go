@@ -32,11 +32,11 @@ func TestSummary_NamesViolationAndCorrectedFigure(t *testing.T) {
 		"R":                 {"missing-notification", "0 shown", "1 shown"},
 		"window":            {"duplicate-message", "reminders 2", "reminders 1"},
 		"email":             {"duplicate-message", "emails 3", "emails 1"},
-		"S":                 {"sink-wrong", "m1 16,200, m2 500", "m1 16,200"},
-		"tag-by-completion": {"sink-wrong", "m1 16,200, m2 500", "m1 16,200"},
-		"seen-outside":      {"sink-wrong", "m1 12,000", "m1 16,200"},
-		"no-floor":          {"sink-wrong", "m1 20,400", "m1 16,200"},
-		"processing-ttl":    {"sink-wrong", "m1 32,400", "m1 16,200"},
+		"S":                 {"sink-wrong", "m1 $162.00, m2 $5.00", "m1 $162.00"},
+		"tag-by-completion": {"sink-wrong", "m1 $162.00, m2 $5.00", "m1 $162.00"},
+		"seen-outside":      {"sink-wrong", "m1 $120.00", "m1 $162.00"},
+		"no-floor":          {"sink-wrong", "m1 $204.00", "m1 $162.00"},
+		"processing-ttl":    {"sink-wrong", "m1 $324.00", "m1 $162.00"},
 	}
 
 	for _, b := range story.List() {

@@ -336,17 +336,26 @@ func (st *stage) recordCredit(call sim.StoreCall, event string) (what string) {
 		n, balance := posting.column("amount").Int, st.balance(st.activeRegion(), to)
 		st.credits = append(st.credits, Credit{Merchant: to, Amount: n, Event: event, At: st.now()})
 		what += fmt.Sprintf(", %s %s %s (%s → %s)",
-			choose(n < 0, "debit", "credit"), to, amount(max(n, -n)), amount(balance-n), amount(balance))
+			choose(n < 0, "debit", "credit"), to, dollars(max(n, -n)), dollars(balance-n), dollars(balance))
 	}
 
-	if n, ok := writtenNotification(call); ok {
+	if n, ok := st.writtenNotification(call); ok {
 		what += ", " + st.describeNotification(n)
 	}
 	return what
 }
 
+// recordsNotifications reports whether the scenario remembers which notifications were sent. The
+// mutant that does not still writes the row, but resets it for every delivery.
+func (st *stage) recordsNotifications() bool {
+	return !slices.Contains(st.env.without, "intent-record")
+}
+
 // writtenNotification returns the notification whose record a call has written, if there is one.
-func writtenNotification(call sim.StoreCall) (sim.Notification, bool) {
+func (st *stage) writtenNotification(call sim.StoreCall) (sim.Notification, bool) {
+	if !st.recordsNotifications() {
+		return sim.Notification{}, false
+	}
 	for _, a := range call.Rows {
 		if n, ok := sim.NotificationOf(a.Key.Table, a.New); ok && a.Written {
 			return n, true
@@ -365,7 +374,7 @@ func isSending(call sim.StoreCall) bool {
 
 // recordSending adds to the timeline that a notification was marked as sent.
 func (st *stage) recordSending(call sim.StoreCall) {
-	if n, ok := writtenNotification(call); ok && n.State != notify.Pending {
+	if n, ok := st.writtenNotification(call); ok && n.State != notify.Pending {
 		st.addLine("ledger", st.tag(), "mark", "%s", st.describeNotification(n))
 	}
 }

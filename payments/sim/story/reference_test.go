@@ -364,7 +364,7 @@ func TestResult_TextIncludesAllSections(t *testing.T) {
 
 	story.Summary(&out, all)
 	for _, want := range []string{"$42.00", "$84.00", "resolver", "Snapshots", "pay_7:charge",
-		"With amount = 4200.", "✓ charges", "expected values match", "two-phase commit", "16,200"} {
+		"With amount = 4200.", "✓ charges", "expected values match", "two-phase commit", "$162.00"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("output does not contain %q", want)
 		}

@@ -70,7 +70,7 @@ func (st *stage) postCorrection() {
 	st.w.Go(p, 0, func() {
 		st.creditMerchant(st.database(), "equity:corrections", "correction:1", st.p.OtherAmount)
 		st.addLine("operator", "correction", "post", "adds %s to m1's balance (now %s)",
-			amount(st.p.OtherAmount), amount(st.balances()[merchant]))
+			dollars(st.p.OtherAmount), dollars(st.balances()[merchant]))
 	})
 }
 
@@ -92,9 +92,9 @@ func (st *stage) creditMerchant(db store.DB, from, ref string, n int64) {
 func (st *stage) recordReplicas() {
 	st.runAt(st.w.Now()+st.p.Lag, func() {})
 	if !st.w.HomeFailed() {
-		st.setFinal("m1 in R1", amount(st.balance(0, merchant)))
+		st.setFinal("m1 in R1", dollars(st.balance(0, merchant)))
 	}
-	st.setFinal("m1 in R2", amount(st.balance(1, merchant)))
+	st.setFinal("m1 in R2", dollars(st.balance(1, merchant)))
 
 	if st.keyRecord().State != keyAbsent {
 		location := choose(st.keyStore != nil, "the shared key store", "the ledger's database")

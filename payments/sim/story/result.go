@@ -32,11 +32,13 @@ func thousands(digits string) string {
 	return digits
 }
 
-// amount formats an amount in minor units with thousands separators, as in 15,000.
-func amount(n int64) string { return thousands(strconv.FormatInt(n, 10)) }
-
-// dollars formats an amount in cents as dollars, as in $150.00.
-func dollars(n int64) string { return fmt.Sprintf("$%s.%02d", amount(n/100), n%100) }
+// dollars formats an amount in cents as dollars, as in $1,500.00.
+func dollars(n int64) string {
+	if n < 0 {
+		return "−" + dollars(-n)
+	}
+	return fmt.Sprintf("$%s.%02d", thousands(strconv.FormatInt(n/100, 10)), n%100)
+}
 
 // Result is the outcome of one scenario. Amounts are in minor units, and times are offsets from the
 // first request.
@@ -117,11 +119,19 @@ type Notifications struct {
 	Alerts int64 `json:"alerts"`
 }
 
+// String formats the counts as "1 shown, 2 alerts".
+func (n Notifications) String() string {
+	return fmt.Sprintf("%d shown, %s", n.Shown, plural(n.Alerts, "alert"))
+}
+
 // Shown is a notification on the buyer's screen.
 type Shown struct {
 	ReplaceID string `json:"replace_id"`
 	Body      string `json:"body"`
 }
+
+// String formats the notification as "“USD 30.00 for order 42” (pay_7)".
+func (s Shown) String() string { return "“" + s.Body + "” (" + s.ReplaceID + ")" }
 
 // Response is an API response. At is normally when the phone sent the request. For a network
 // duplicate it is the arrival time, and for a request delayed on the server it is the

@@ -159,6 +159,11 @@ func Run(id string, set ...string) (Result, error) {
 	// the violation that the simulator's auditor found.
 	s.verify(p, &r)
 	s.summarize(p, &r)
+
+	// The lesson is fixed text, and other parameters can lead to another outcome.
+	if defaults, _ := s.params(nil); p != defaults {
+		r.Lesson = "With the default parameters (this run has others): " + r.Lesson
+	}
 	if !s.rerunFixed {
 		return r, nil
 	}

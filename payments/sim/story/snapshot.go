@@ -38,7 +38,7 @@ func (st *stage) snapshot(shown time.Duration) *Snapshot {
 
 		notification, err := st.reader().Notification(background, buyer, st.ids[0].Sub("SUCCEEDED"))
 		st.recordErr(err)
-		if notification != nil {
+		if notification != nil && st.recordsNotifications() {
 			out.Intent = string(notification.State)
 		}
 	}

@@ -150,7 +150,7 @@ func (t *totals) shown() string {
 	t.sink = map[string]int64{}
 	add := func(r turnover) bool {
 		t.sink[r.merchant] = r.total
-		all = append(all, r.merchant+" "+amount(r.total))
+		all = append(all, r.merchant+" "+dollars(r.total))
 		return true
 	}
 	t.recordErr(turnovers.Each(background, t.db, "main", nil, nil, add))
@@ -188,7 +188,7 @@ func (t *totals) Read(_ context.Context, _ int) ([]stream.Event[change], stream.
 		if t.seen != nil {
 			t.seen[c.ID] = true
 		}
-		t.note("stream job", "read", "reads %s: %s, %s", c.ID, c.Merchant, amount(c.Amount))
+		t.note("stream job", "read", "reads %s: %s, %s", c.ID, c.Merchant, dollars(c.Amount))
 		out = append(out, stream.Event[change]{ID: c.ID, At: sim.Epoch.Add(c.At), Data: c})
 	}
 	for _, c := range t.copies {

@@ -121,7 +121,7 @@ func (s *Snapshot) column(name string) []cell {
 		{"PSP requests", s.PSPRequests},
 		{"outbox rows", s.OutboxRows},
 		{"sends/messages", fmt.Sprintf("%d/%d", s.Queue.Sends, s.Queue.Stored)},
-		{"m1", amount(s.Balances[merchant])},
+		{"m1", dollars(s.Balances[merchant])},
 		{"notification", s.Intent},
 		{"shown/alerts", fmt.Sprintf("%d/%d", s.Notifications.Shown, s.Notifications.Alerts)},
 		{"last response", s.LastResponse},
@@ -175,14 +175,14 @@ func (r *Result) count(w writer) {
 		}
 	}
 
-	w.line("  Totals: %s, %s; %s%s; m1 %s; %d shown, %s",
+	w.line("  Totals: %s, %s; %s%s; m1 %s; %s",
 		plural(len(r.Charges), "charge"), dollars(r.ChargedTotal), plural(credits, "credit"), debits,
-		amount(r.Balances[merchant]), r.Notifications.Shown, plural(r.Notifications.Alerts, "alert"))
+		dollars(r.Balances[merchant]), r.Notifications)
 	w.line("    charges: %s", chargeList(r.Charges))
 	w.line("    credits: %s", creditList(r.Credits))
 	for _, f := range r.Refunds {
 		w.line("    refund %s: %s; at the PSP %s (%s) %s at %s, requested %d times", f.ID, f.State,
-			f.PSPID, f.Key, amount(f.Amount), f.At, f.Requests)
+			f.PSPID, f.Key, dollars(f.Amount), f.At, f.Requests)
 	}
 }
 

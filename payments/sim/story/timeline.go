@@ -154,7 +154,7 @@ func (st *stage) describeCharge(at time.Duration) (op, what string) {
 	for _, c := range st.charges() {
 		if c.At == Seconds(at) {
 			key := choose(c.Key == "", "without a key", "key "+c.Key)
-			return "charge", fmt.Sprintf("charges %s, %s, %s", c.ID, amount(c.Amount), key)
+			return "charge", fmt.Sprintf("charges %s, %s, %s", c.ID, dollars(c.Amount), key)
 		}
 	}
 
