@@ -75,9 +75,9 @@ test('every refund outcome has a distinct message that does not mention keys', (
 });
 
 test('a held request is described by its response', () => {
-  assert.match(describeLate({ status: 409, code: 'void' }), /too late: 409 void. Nothing was charged/);
+  assert.match(describeLate({ status: 409, code: 'void' }), /too late: 409 void. It charged nothing/);
   assert.match(describeLate({ status: 201, replayed: true }), /did not run again/);
-  assert.match(describeLate({ status: 201 }), /arrived: 201\./);
+  assert.match(describeLate({ status: 201 }), /response 201\./);
   assert.match(describeLate({}), /lost/);
 });
 
@@ -119,7 +119,7 @@ test('a rejection shows the most specific reason available', () => {
   const entry = { body: JSON.stringify({ amount: 3000, merchant_id: 'm1' }) };
   assert.match(describe({ outcome: 'rejected', entry, status: 400, code: 'invalid', body: { detail: 'merchant_id is unknown' } }), /\(merchant_id is unknown\)/);
   assert.match(describe({ outcome: 'rejected', entry, status: 400, code: 'invalid', body: {} }), /\(invalid\)/);
-  assert.match(describe({ outcome: 'rejected', entry, status: 400 }), /\(400\)/);
+  assert.match(describe({ outcome: 'rejected', entry, status: 400 }), /\(status 400\)/);
 });
 
 test('summarize marks only the hops that saw a repeat', () => {

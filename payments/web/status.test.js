@@ -108,3 +108,38 @@ test('a double tap is described by its final result', () => {
   const results = [resultOf(entryIn('pending'), 'in-progress'), resultOf(entry)];
   assert.match(show({ entry, action: { kind: 'pay', form, results } }).line, /^Two taps, one key, one payment\. Paid/);
 });
+
+test('a held request is reported only beside its own key', () => {
+  const entry = entryIn('done');
+  const lineWith = (key) => show({ entry, action: { kind: 'pay', form, results: [resultOf(entry)], late: { key, status: 409, code: 'void' } } }).line;
+  assert.doesNotMatch(lineWith('k0'), /held/);
+  assert.match(lineWith('k1'), /held/);
+});
+
+test('only a visitor who has retried reads about a retry that charged nothing', () => {
+  const entry = entryIn('done', { response: { status: 201, body: payment, replayed: true } });
+  const lineAfter = (action) => show({ entry, action: { kind: 'pay', form, ...action } }).line;
+  assert.match(lineAfter({ results: [resultOf(entryIn('pending'), 'status 202')] }), /^Paid/, 'the page has polled');
+  assert.match(lineAfter({ results: [resultOf(entry)] }), /^Paid/, 'the phone or the load balancer has sent again');
+  assert.match(lineAfter({ results: [resultOf(entry)], repeated: 'k1' }), /paid already/);
+});
+
+test('an order is not called paid once it is fully refunded', () => {
+  const taken = entryIn('rejected', { response: { status: 409, code: 'state-changed', body: { detail: 'the order is already paid' } } });
+  for (const [refunded, want] of [[1000, /paid/i], [3000, /^(?!.*paid).*been refunded/i]]) {
+    assert.match(show({ entry: taken, order: { outcome: { charged: 3000, refunded } } }).line, want);
+    assert.match(show({ entry: entryIn('done'), server: { payment: { ...payment, refunded }, refunds: [] } }).line, want);
+  }
+});
+
+test('a response that the page cannot read gives a whole sentence', () => {
+  for (const body of [undefined, null, {}, { detail: '' }, { detail: { en: 'no' } }]) {
+    for (const code of [undefined, 'state-changed']) {
+      const { line } = show({ entry: entryIn('rejected', { response: { status: 403, code, body } }) });
+      assert.match(line, /^Th.* \w+ \w+\.$/);
+      assert.doesNotMatch(line, /\(\)|object|undefined|state-changed|Correct it/);
+    }
+  }
+  const limited = entryIn('pending', { inDoubt: 0, last: { status: 429 } });
+  assert.match(show({ entry: limited }).line, /^The page cannot read the server’s response \(status 429\)\. The key is kept/);
+});

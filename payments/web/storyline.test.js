@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
+import { legendOf } from './static/legend.js';
 import { clock, count, grouped, snapshotRows, label, layout, placeSnapshots, queryOf, readQuery, route, SIZE, span, steps } from './static/storyline.js';
 
 const ACTORS = ['phone', 'network', 'api-1', 'api-2', 'keys', 'ledger', 'PSP', 'resolver', 'webhook', 'relay', 'queue', 'w1', 'screen'];
@@ -136,8 +137,8 @@ test('snapshots are formatted as rows', () => {
     queue: { sends: 2, stored: 1 }, balances: { m2: 1, m1: 12_000 }, intent: 'none', notifications: { shown: 1, alerts: 2 }, phone_knows: 'nothing' };
   const got = snapshotRows(s);
   assert.deepEqual(got[1], ['key record', 'COMPLETE, pointer, expires 3,605.02']);
-  assert.deepEqual(got.filter(([name]) => name.startsWith('balance')), [['balance of m1', '12,000'], ['balance of m2', '1']]);
-  assert.deepEqual(snapshotRows({ ...s, sink: { m1: 15_000 } }).at(-4), ['sink total of m1', '15,000']);
+  assert.deepEqual(got.filter(([name]) => name.startsWith('balance')), [['balance of m1', '$120.00'], ['balance of m2', '$0.01']]);
+  assert.deepEqual(snapshotRows({ ...s, sink: { m1: 15_000 } }).at(-4), ['sink total of m1', '$150.00']);
   assert.deepEqual(got.at(-2), ['shown, alerts', '1, 2']);
   assert.equal(snapshotRows({ ...s, key_record: { state: 'IN_PROGRESS', owner: 'A1', in_progress_until: 5.02 } })[1][1], 'IN_PROGRESS, owner A1, until 5.02');
 });
@@ -152,4 +153,10 @@ test('route keeps the second Region’s arrows between its own actors', () => {
     6|2|w R2|work 2|receive|receives ev_7
     7|3|ledger R2|resolver|settle|SUCCEEDED`, [...ACTORS, 'resolver R2', 'api R2', 'keys R2', 'ledger R2', 'relay R2', 'queue R2', 'w R2']), [
     'network>api R2 call', 'api R2>keys R2 call', 'api R2>network response', 'relay R2>queue R2 call', 'relay R2>ledger R2 call', 'queue R2>w R2 call', 'resolver R2>ledger R2 call']);
+});
+
+test('the legend has only the names that a branch uses', () => {
+  const terms = (text, snapshots) => legendOf({ lines: lines(text), snapshots }).map(([term]) => term).join(', ');
+  assert.match(terms(LOST, { P1: {} }), /A1,.*A1′.*K1.*P1.*PSP/);
+  assert.equal(terms('1|0|cache||drop|a duplicate: dropped'), '');
 });

@@ -115,8 +115,8 @@ var pages = map[string]struct {
 	maxBytes int
 	loads    []string
 }{
-	"/":      {90_000, []string{"/page.css", "/phone.css", "/phone.js", "/status.js", "/view.js", "/messages.js", "/money.js", "/plain.js", "/currencies.js", "/faults.js", "/order.js", "/path.js", "/push.js", "/icon.svg", "/js/retryproof.js"}},
-	"/story": {50_000, []string{"/page.css", "/story.css", "/story.js", "/storyline.js", "/diagram.js", "/tables.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
+	"/":      {100_000, []string{"/page.css", "/phone.css", "/phone.js", "/status.js", "/view.js", "/messages.js", "/money.js", "/plain.js", "/currencies.js", "/faults.js", "/order.js", "/path.js", "/merchant.js", "/visit.js", "/push.js", "/icon.svg", "/js/retryproof.js"}},
+	"/story": {55_000, []string{"/page.css", "/story.css", "/story.js", "/storyline.js", "/diagram.js", "/tables.js", "/legend.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
 }
 
 func TestPages_StayWithinSizeLimits(t *testing.T) {

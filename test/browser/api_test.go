@@ -284,7 +284,7 @@ func (a *fakeAPI) addPayment(id, caller, order string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !slices.ContainsFunc(a.order, func(p *payment) bool { return p.id == id }) {
-		a.order = append(a.order, &payment{id: id, caller: caller, order: order, state: "SUCCEEDED"})
+		a.order = append(a.order, &payment{id: id, caller: caller, merchant: "m1", order: order, state: "SUCCEEDED"})
 	}
 }
 
@@ -293,7 +293,7 @@ func (a *fakeAPI) outcome(w http.ResponseWriter, r *http.Request) {
 	defer a.mu.Unlock()
 	ids, charged := []string{}, int64(0)
 	for _, p := range a.order {
-		if p.caller == caller(r) && p.order == r.FormValue("order_id") {
+		if p.caller == caller(r) && p.merchant == r.FormValue("merchant_id") && p.order == r.FormValue("order_id") {
 			ids = append(ids, p.id)
 			charged += p.amount
 		}

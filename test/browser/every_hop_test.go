@@ -44,7 +44,8 @@ func TestEndToEnd_BreakEveryHopPaysOnce(t *testing.T) {
 	p.awaitEveryHop("absorbed")
 
 	p.await(allOnce)
-	p.await(`document.querySelectorAll('#notes li').length === 1 && document.getElementById('alerts').textContent === '1 shown, 2 alerts'`)
+	p.await(`document.querySelectorAll('#notes li').length === 1 && document.getElementById('alerts').textContent === '1 shown'`)
+	p.await(`document.querySelector('#notes small').textContent === 'sent 2 times'`)
 	s.assertPayments(p.ctx, 1)
 
 	ids, err := evaluate[[]string](p, `[...document.querySelectorAll('#hops tbody tr')].map((r) => r.cells[1].textContent)`)
@@ -59,6 +60,7 @@ func TestEndToEnd_BreakEveryHopPaysOnce(t *testing.T) {
 	}
 
 	p.screenshot("every-hop")
+	p.run(`scrollTo(0, 0)`)
 	p.docsScreenshot("phone-narrow", 390, 940, chromedp.CaptureScreenshot())
 
 	// The next payment has only the fault that is turned on for it.

@@ -103,20 +103,20 @@ func TestPhone_ShowsNewestNotifications(t *testing.T) {
 	}
 
 	notes("payment 4,payment 3,payment 2")
-	more("2 more", "5 shown, 5 alerts")
+	more("2 more", "5 shown")
 	p.await(`document.getElementById('notes').ariaLive === 'off'`) // they were there already
 	p.run(`document.querySelectorAll('#notes li')[2].born = 'before'`)
 
 	send("u1", "pay_2", "payment 2, refunded") // replaces the earlier notification
 	notes("payment 2, refunded,payment 4,payment 3")
-	more("2 more", "5 shown, 6 alerts")
-	p.await(`((li) => li.born === 'before' && li.textContent.includes('replaced, 2 alerts'))(document.querySelector('#notes li')) && document.getElementById('notes').ariaLive === 'polite'`)
+	more("2 more", "5 shown")
+	p.await(`((li) => li.born === 'before' && li.textContent.includes('sent 2 times'))(document.querySelector('#notes li')) && document.getElementById('notes').ariaLive === 'polite'`)
 	p.screenshot("notes")
 
 	send("u2", "pay_9", "payment 9")
 	p.do(chromedp.SetValue(chromedp.CSS("#buyer"), "u2"))
 	notes("payment 9")
-	more("", "1 shown, 1 alert")
+	more("", "1 shown")
 	p.await(`document.getElementById('notes').ariaLive === 'off'`) // switching buyers announces nothing
 }
 

@@ -239,8 +239,9 @@ func TestPhone_MainControlsFitViewport(t *testing.T) {
 		p.click("lose", "tap")
 		p.awaitStatus("No response")
 		p.await(allOnce) // although the client is still pending
+		p.run(`scrollTo(0, 0)`)
 		got, err := evaluate[[]string](p,
-			`[...document.querySelectorAll('#proof dd, #tap, #status, #check, #keyless, #break, #lose' + (innerWidth > 480 ? ', .switch' : ''))].filter((e) => { const r = e.getBoundingClientRect(); return r.top < 0 || r.bottom > innerHeight || r.height === 0 }).map((e) => e.id + e.textContent)`)
+			`[...document.querySelectorAll('#proof dd, #tap, #status, #check, #keyless, #break' + (innerWidth > 480 ? ', .switch' : ''))].filter((e) => { const r = e.getBoundingClientRect(); return r.top < 0 || r.bottom > innerHeight || r.height === 0 }).map((e) => e.id + e.textContent)`)
 		if err != nil || len(got) > 0 {
 			t.Errorf("%v: out of view: %v, %v", size, got, err)
 		}

@@ -1,11 +1,10 @@
 // Renders the sequence diagram as four SVGs, so that the headers stay fixed while arrows scroll.
 
-import { clock, heading, layout, SIZE } from '/storyline.js';
+import { clock, gutterOf, heading, layout, SIZE } from '/storyline.js';
 import { plain } from '/plain.js';
 
 const SVG = 'http://www.w3.org/2000/svg';
 const HEAD = 34; // height of the actors' names
-const GUTTER = 92; // width of the numbers and times
 
 function shape(tag, attributes = {}, ...children) {
   const e = document.createElementNS(SVG, tag);
@@ -68,12 +67,13 @@ const bands = (plan, width) => plan.rows.map((r) => shape('rect', { class: 'band
  * Clicking a step calls pick with its number.
  */
 export function draw(box, actors, rows, snapshots, pick) {
-  const plan = layout(actors, rows, box.clientWidth - GUTTER);
+  const margin = gutterOf(rows);
+  const plan = layout(actors, rows, box.clientWidth - margin.width);
   const heads = actors.map((a) => shape('g', { class: 'actor' },
     ...heading(a).map((words, i, all) => text(undefined, plan.x.get(a), 29 - 7 * all.length + i * SIZE.line, words, 'middle'))));
   const times = plan.rows.flatMap((r, i) => [
-    ...(plan.rows[i - 1]?.n === r.n ? [] : [text('n', 26, r.y, String(r.n), 'end')]),
-    ...(r.timed ? [text('time', GUTTER - 8, r.y, clock(r.at), 'end')] : []),
+    ...(plan.rows[i - 1]?.n === r.n ? [] : [text('n', margin.numbers, r.y, String(r.n), 'end')]),
+    ...(r.timed ? [text('time', margin.width - 8, r.y, clock(r.at), 'end')] : []),
   ]);
   const taken = snapshots.filter((s) => s.row >= 0).flatMap(({ name, row }) => {
     const y = plan.rows[row].bottom;
@@ -82,8 +82,8 @@ export function draw(box, actors, rows, snapshots, pick) {
   const pauses = plan.rows.filter((r) => r.pause).map((r) => text('pause', 8, r.pause.y + 4, `⋯ ${r.pause.text}`));
   const groups = plan.rows.map((r) => drawRow(r, pick));
   const body = sheet('arrows', plan.width, plan.height, ...bands(plan, plan.width), ...actors.flatMap((a) => lifeline(a, plan.x.get(a), plan)), ...taken, ...pauses, ...groups);
-  const gutter = sheet('times', GUTTER, plan.height, ...bands(plan, GUTTER), ...times);
-  const corner = sheet('corner', GUTTER, HEAD, text('time', GUTTER - 8, 22, 'seconds', 'end'));
+  const gutter = sheet('times', margin.width, plan.height, ...bands(plan, margin.width), ...times);
+  const corner = sheet('corner', margin.width, HEAD, text('time', margin.width - 8, 22, 'seconds', 'end'));
   box.replaceChildren(corner, sheet('heads', plan.width, HEAD, ...heads), gutter, body);
   box.scrollTo(0, 0);
   const marked = [...box.querySelectorAll('[data-n]')];
@@ -93,17 +93,17 @@ export function draw(box, actors, rows, snapshots, pick) {
       e.classList.toggle('current', of === n);
       e.classList.toggle('later', of > n);
     }
-    follow(box, plan.rows.filter((r) => r.n === n), groups.filter((g) => g.matches('.current')));
+    follow(box, margin, plan.rows.filter((r) => r.n === n), groups.filter((g) => g.matches('.current')));
   };
 }
 
 // Scrolls rows into view within box, without scrolling the page.
-function follow(box, rows, groups) {
+function follow(box, margin, rows, groups) {
   if (rows.length === 0) return;
   const [top, bottom] = [rows[0].top, rows.at(-1).bottom];
   const xs = groups.map((g) => g.getBBox()).flatMap((b) => [b.x, b.x + b.width]);
   const [left, right] = [Math.min(...xs) - 4, Math.max(...xs) + 4];
-  const [high, wide] = [box.clientHeight - HEAD, box.clientWidth - GUTTER];
+  const [high, wide] = [box.clientHeight - HEAD, box.clientWidth - margin.width];
   const to = {};
   if (top < box.scrollTop || bottom > box.scrollTop + high) to.top = bottom - top > high ? top : (top + bottom - high) / 2;
   if (left < box.scrollLeft || right > box.scrollLeft + wide) to.left = right - left > wide ? left : (left + right - wide) / 2;

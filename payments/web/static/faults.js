@@ -15,6 +15,7 @@ export function take(id) {
 
 /** Marks a fault as used on the displayed order, until clearUsed is called. */
 export function markUsed(id) { box(id)?.parentElement.classList.add('used'); }
+export const usedFaults = () => [...document.querySelectorAll('.used input')].map((input) => input.id);
 export function clearUsed() {
   for (const label of document.querySelectorAll('.used')) label.classList.remove('used');
 }
@@ -32,11 +33,14 @@ export function takeHeaders(more) {
 
 const LATE_MS = 1500; // time to read the previous result
 const held = []; // delayed requests
-let onLate = () => {};
+let onRelease = () => () => {};
 let onLost = () => {};
 
-/** Sets the listener for a held request's response: {status, code, replayed}, or {} on error. */
-export function whenLate(report) { onLate = report; }
+/**
+ * Sets the function that is called when a request sets out that will release the held ones. It returns the
+ * listener for their responses: {key, status, code, replayed}, or only {key} if there is none.
+ */
+export function whenReleased(listen) { onRelease = listen; }
 
 /** Sets the listener for dropped responses, called with the key and body. */
 export function whenLost(report) { onLost = report; }
@@ -45,13 +49,15 @@ export function whenLost(report) { onLost = report; }
 export async function faultyFetch(url, init) {
   if (on('offline')) throw new NotSentError();
   if (!url.endsWith('/resolve') && take('hold')) {
-    held.push(() => fetch(url, { ...init, signal: undefined }));
+    held.push({ url, init });
     throw new DOMException('request held by fault injection', 'TimeoutError');
   }
+  const released = held.splice(0);
+  const report = onRelease();
   try {
     return await sent(url, init);
   } finally {
-    for (const late of held.splice(0)) setTimeout(arrive, LATE_MS, late);
+    for (const late of released) setTimeout(() => arrive(late).then(report), LATE_MS);
   }
 }
 
@@ -67,14 +73,12 @@ export async function sendAndLose(url, headers, body) {
   });
 }
 
-async function arrive(late) {
-  try {
-    const response = await late();
-    const { code } = await response.json();
-    onLate({ status: response.status, code, replayed: response.headers.get('idempotency-replayed') === 'true' });
-  } catch {
-    onLate({});
-  }
+async function arrive({ url, init }) {
+  const key = init.headers['idempotency-key'];
+  const response = await fetch(url, { ...init, signal: undefined }).catch(() => undefined);
+  if (!response) return { key };
+  const body = await response.json().catch(() => undefined);
+  return { key, status: response.status, code: body?.code, replayed: response.headers.get('idempotency-replayed') === 'true' };
 }
 
 async function sent(url, init) {

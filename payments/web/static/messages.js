@@ -37,7 +37,14 @@ const REASONS = {
 };
 
 // Returns the most specific reason that the server gave.
-const why = ({ body, code, status }) => body?.detail ?? code ?? status;
+const why = (result) => detailOf(result) || result.code || `status ${result.status}`;
+const detailOf = ({ body }) => (typeof body?.detail === 'string' ? body.detail.trim() : '');
+
+/** Describes an attempt that settled nothing. The client's reason is the status if the response had no code. */
+export function describeUnsettled(reason) {
+  const unreadable = /^status (?!202)/.test(reason);
+  return unreadable ? `The page cannot read the server’s response (${reason}).` : `No final response (${reason}).`;
+}
 
 /** Describes the result of a payment or refund. */
 export function describe(result) {
@@ -46,12 +53,16 @@ export function describe(result) {
   const money = dollars(amount);
   switch (result.outcome) {
     case 'done': return result.replayed
-      ? `${money} was paid already. The server replayed its stored response, so this retry charged nothing.`
+      ? `${money} was paid already. The server repeated its earlier response, so this retry charged nothing.`
       : `Paid ${money} to ${payee}. A retry with this key cannot charge again.`;
     case 'declined': return 'Declined: the card was not charged. The next tap uses a new key.';
-    case 'void': return 'The key was voided and nothing was charged. The next tap uses a new key.';
+    case 'void': return 'The key was voided (canceled), and nothing was charged. The next tap uses a new key.';
     case 'rejected':
-      if (result.code === 'state-changed') return `This tap charged nothing, because ${why(result).split(/ \(|;/)[0]}.`;
+      if (result.code === 'state-changed') {
+        const cause = detailOf(result).split(/ \(|;/)[0].replace('is being', 'was being'); // that payment may have ended
+        return `This tap charged nothing, because ${cause || 'the order had another payment'}.`;
+      }
+      if (!detailOf(result) && !result.code) return `The server rejected the request (${why(result)}), and gave no reason.`;
       return `The server rejected the request (${why(result)}). Correct it and pay again.`;
   }
   if (REASONS[result.reason]) return REASONS[result.reason];
@@ -62,7 +73,7 @@ export function describe(result) {
   if (result.reason === 'timeout' || result.reason === 'network') {
     return `No response. ${money} may have been paid. Tap again to retry safely with the same key, or check whether it went through.`;
   }
-  return `No final response (${result.reason}). The key is kept. Tap again to retry safely.`;
+  return `${describeUnsettled(result.reason)} The key is kept. Tap again to retry safely.`;
 }
 
 /** Describes a refund that has come back from the buyer's bank. The server's state shows if another has replaced it. */
@@ -79,7 +90,7 @@ function describeRefund({ outcome, body, replayed, reason, code, status }) {
   const money = Number.isSafeInteger(body?.amount) ? dollars(body.amount) : 'the money';
   switch (outcome) {
     case 'done': return replayed
-      ? `The server already refunded ${money} and replayed its response, so nothing was refunded twice.`
+      ? `The server already refunded ${money} and repeated its response, so nothing was refunded twice.`
       : `Refunded ${money}, once.`;
     case 'declined': return `The card processor declined the refund${body?.failure_code ? ` (${body.failure_code})` : ''}.`;
     case 'void': case 'rejected': return `The server rejected the refund (${why({ body, code, status })}).`;
@@ -87,7 +98,7 @@ function describeRefund({ outcome, body, replayed, reason, code, status }) {
   if (reason === 'not-sent' || reason === 'offline') return 'Offline: the refund was not sent. Go online and tap Refund again.';
   if (status === 202 && reason === 'status 202') return `The server is still confirming the refund of ${money}. This page will update.`;
   if (reason === 'in-progress') return 'The refund is still in progress. Tap Refund again in a moment.';
-  return `No final response (${reason}). The refund may have succeeded. Tap Refund again to retry safely.`;
+  return `${describeUnsettled(reason)} The refund may have succeeded. Tap Refund again to retry safely.`;
 }
 
 /** Describes the result of a status check. */
@@ -103,15 +114,15 @@ export function describeResolved(result) {
     case 'not-sent': case 'offline': return 'Offline: the status check was not sent. The key is kept. Go online and check again.';
     case 'timeout': case 'network': return 'No response to the status check. The key is kept, so it is safe to check or tap again.';
   }
-  return `No final response (${result.reason}). The key is kept, so it is safe to check or tap again.`;
+  return `${describeUnsettled(result.reason)} The key is kept, so it is safe to check or tap again.`;
 }
 
 /** Describes the response to a held request. */
 export function describeLate({ status, code, replayed }) {
   if (status === undefined) return 'The held request was lost.';
-  if (code === 'void') return `The held request arrived too late: ${status} void. Nothing was charged.`;
-  if (replayed) return `The held request arrived: ${status}, replayed. It did not run again.`;
-  return `The held request arrived: ${status}${code ? ` ${code}` : ''}.`;
+  if (code === 'void') return `The held request arrived too late: ${status} void. It charged nothing.`;
+  if (replayed) return 'The held request arrived, and did not run again.';
+  return `The held request got the response ${status}${code ? ` ${code}` : ''}.`;
 }
 
 /** Formats a hop's counters and message states: "requests 3 · duplicates dropped 1". */
@@ -211,6 +222,6 @@ export function describeError(error) {
     if (error.entry.state === 'done') return `This order is paid: ${dollars(amount)} to ${payee}. Start a new order to pay again.`;
     return `This order has a pending payment of ${dollars(amount)} to ${payee}. Restore those values and tap again.`;
   }
-  if (error.code === 'journal') return 'The journal could not be written, so nothing was sent. Check for private browsing or a full disk.';
+  if (error.code === 'journal') return 'The key could not be saved, so nothing was sent. Check for private browsing or a full disk.';
   return `Unexpected error: ${error.message}`;
 }

@@ -74,11 +74,12 @@ export class Order {
 
   /** Reports whether the server has a payment for the order. If it cannot be reached, nothing is paid now either. */
   isUsed(get) {
-    return get(this.url, this.buyer).then((outcome) => outcome.payments.length > 0, () => false);
+    return get(this.url, this.buyer).then((outcome) => outcome?.payments?.length > 0, () => false);
   }
 
   async #read(get) {
     const outcome = await get(this.url, this.buyer);
+    if (!Array.isArray(outcome.payments)) throw new TypeError('the response is not an order');
     const summed = outcome.charges > 1 && outcome.payments.length <= MAX_TABLES ? outcome.payments : [];
     const tables = await Promise.all(summed.map((id) => get(`/payments/${encodeURIComponent(id)}/hops`, this.buyer)));
     return { outcome, hops: sumHops(tables.map((t) => t.hops)), stale: false };

@@ -64,8 +64,8 @@ function draw() {
 }
 
 function caption() {
-  if (playback) return `Hop ${playback.at + 1} of ${items.length}: ${items[playback.at].dataset.hop}`;
+  if (playback) return `Step ${playback.at + 1} of ${items.length}: ${items[playback.at].querySelector('i').textContent}`;
   if (harmed) return 'Each key is a new payment.';
   const n = items.filter((item) => item.dataset.state === 'absorbed').length;
-  return n > 0 ? `Absorbed at ${n} of ${items.length} hops.` : 'Each fault happens once.';
+  return n > 0 ? `Repeats stopped at ${n} of ${items.length} steps.` : 'Each fault happens once.';
 }

@@ -1,7 +1,7 @@
 // Derives the phone's status line and buttons from its state. No other code decides them, so a message
 // cannot outlive the order or the attempt that it is about.
 
-import { describe, describeBest, describeError, describeLate, describeOrder, describeResolved, describeReturned, paymentOf } from './messages.js';
+import { describe, describeBest, describeError, describeLate, describeOrder, describeResolved, describeReturned, describeUnsettled, paymentOf } from './messages.js';
 import { dollars, MAX, MIN } from './money.js';
 import { refundButton, refundMadeBy } from './order.js';
 
@@ -18,7 +18,8 @@ import { refundButton, refundMadeBy } from './order.js';
  * @property {number} [lost] the keys that "keyless" has sent and forgotten
  * @property {object[]} [results]
  * @property {Error} [error]
- * @property {object} [late] the response to a held request
+ * @property {string} [repeated] the key that it sent again, if an earlier action may have paid with that key
+ * @property {object} [late] the response to a held request that it released
  *
  * @typedef {object} State
  * @property {Form} form
@@ -37,7 +38,7 @@ export const problemsOf = ({ amount, order }) => ({
 
 /** The status line while each kind of action runs. */
 export const RUNNING = {
-  pay: 'The key is in the journal. Sending…',
+  pay: 'The key is saved. Sending…',
   again: 'Sending again, with the same key…',
   keyless: 'Sending, without keeping the key…',
   check: 'Checking the payment status…',
@@ -51,13 +52,13 @@ const LEADS = { restart: 'Resumed after a restart. ', online: 'Online again. ' }
 /** Returns the status line, the invalid fields and the properties of the buttons. @param {State} state */
 export function present(state) {
   const { form, entry, back, server } = state;
-  const isOwn = state.action?.form.buyer === form.buyer && state.action.form.order === form.order;
+  const isOwn = ['buyer', 'payee', 'order'].every((name) => state.action?.form[name] === form[name]);
   const action = isOwn ? state.action : {};
   const invalid = action.kind === 'invalid' ? problemsOf(form) : {};
-  const late = action.late && !action.running ? ` ${describeLate(action.late)}` : '';
+  const isLateShown = action.late && !action.running && action.late.key === (back ?? entry)?.key;
+  const late = isLateShown ? ` ${describeLate(action.late)}` : '';
 
   const [paid, pending] = [entry?.state === 'done', entry?.state === 'pending'];
-  const paidElsewhere = entry?.state === 'rejected' && entry.response?.code === 'state-changed';
   const challenged = pending && Boolean(server.secret);
   const refund = refundButton(server.payment, server.refunds, back);
   const price = form.amount ? ` ${dollars(form.amount)}` : '';
@@ -69,10 +70,22 @@ export function present(state) {
       approve: { hidden: !challenged },
       deny: { hidden: !challenged },
       check: { hidden: !pending || challenged || (Boolean(action.running) && action.button === 'tap') },
-      next: { hidden: !paid && !paidElsewhere },
+      next: { hidden: !paid && !wasTaken(entry) },
       refund: { hidden: !paid || !paymentOf(entry), label: refund.label, disabled: !refund.enabled },
     },
   };
+}
+
+// Reports whether the server rejected a payment because another one held its order.
+const wasTaken = (entry) => entry?.state === 'rejected' && entry.response?.code === 'state-changed';
+
+// A response describes the order as it was then. An operator or another device may have refunded it since.
+function describeRefundedSince({ entry, server: { payment, refunds }, order: { outcome } }) {
+  if (wasTaken(entry) && outcome?.refunded > 0 && outcome.refunded >= outcome.charged) {
+    return 'This tap charged nothing. The order’s earlier payment has since been refunded.';
+  }
+  const isRefunded = payment.refunded >= payment.amount && !refunds.some((r) => r.state === 'PROCESSING');
+  return entry.state === 'done' && isRefunded && `The payment of ${dollars(payment.amount)} has been refunded.`;
 }
 
 // The first rule that applies decides.
@@ -80,13 +93,16 @@ function lineOf({ form, entry, back, server, order, action }) {
   const newest = back ?? entry;
   if (action.running) return progressOf(action, newest);
 
+  const refunded = entry && !back && action.kind !== 'refund' && describeRefundedSince({ entry, server, order });
+  if (refunded) return refunded;
+
   // An error is about the form that was sent, and is outdated once the journal has moved on.
   const { error } = action;
-  const sameForm = action.form?.amount === form.amount && action.form?.payee === form.payee;
+  const sameForm = action.form?.amount === form.amount;
   if (error?.entry && sameForm && entry?.key === error.entry.key) return describeError({ ...error, entry });
   if (action.kind === 'keyless' && !entry) return interruptionOf(action, order);
   if (error && !error.entry && !(newest?.updatedAt > action.endedAt)) return describeError(error);
-  if (!newest) return 'Tap Pay. The phone saves an idempotency key, then sends the request.';
+  if (!newest) return 'Tap Pay. The phone saves a new key, and sends it with the payment.';
 
   const made = refundMadeBy(back, server.refunds);
   if (made?.state === 'REVERSED') return describeReturned(made, server);
@@ -102,7 +118,7 @@ function lineOf({ form, entry, back, server, order, action }) {
 
 function progressOf({ kind, waiting, lost }, entry) {
   if (waiting && waiting.key === entry?.key) {
-    return `No final response (${waiting.reason}). Retrying with the same key in ${(waiting.wait / 1000).toFixed(1)} s.`;
+    return `${describeUnsettled(waiting.reason)} Retrying with the same key in ${(waiting.wait / 1000).toFixed(1)} s.`;
   }
   return lost ? `No response to attempt ${lost}. The phone forgets its key, and retries with a new one…` : RUNNING[kind];
 }
@@ -114,18 +130,21 @@ function interruptionOf({ error, lost }, { outcome, stale }) {
   return `The run was interrupted. ${describeOrder(outcome)}`;
 }
 
-function describeAction({ kind, lost, form }, results) {
+function describeAction({ kind, lost, form, repeated }, results) {
   if (kind === 'check' || kind === 'challenge') return describeResolved(results[0]);
   if (kind === 'keyless' && results[0].outcome === 'done') {
     return `The phone saw one payment of ${dollars(form.amount)}. But it sent ${lost + 1} keys, and each key is a new payment.`;
   }
-  return (LEADS[kind] ?? '') + describeBest(results);
+
+  // A replay is news only to a visitor who has retried. The phone and the load balancer also send again.
+  const isRetry = kind in LEADS || repeated === results[0].key;
+  return (LEADS[kind] ?? '') + describeBest(results.map((r) => ({ ...r, replayed: isRetry && r.replayed })));
 }
 
 // Returns what the journal knows of a request that another tab, or an earlier action, has sent.
 function resultOf(entry) {
-  const result = { ...entry.response, outcome: entry.state, entry };
+  const result = { ...entry.response, outcome: entry.state, entry, replayed: false };
   if (result.status === 202) return { ...result, reason: 'status 202' };
   if (entry.inDoubt > 0) return { ...result, reason: 'network' };
-  return { ...result, reason: entry.last?.reason ?? entry.last?.code ?? 'not sent yet' };
+  return { ...result, reason: entry.last?.reason ?? entry.last?.code ?? (entry.last?.status ? `status ${entry.last.status}` : 'not sent yet') };
 }

@@ -2,6 +2,7 @@
 
 import { clock, placeSnapshots, queryOf, readQuery, route, steps } from '/storyline.js';
 import { draw } from '/diagram.js';
+import { legendOf } from '/legend.js';
 import * as tables from '/tables.js';
 import { element, plain } from '/plain.js';
 
@@ -9,6 +10,8 @@ const at = (id) => document.getElementById(id);
 
 // Commonly changed parameters, listed first.
 const FIRST = ['amount', 'copy_at', 'client_timeout', 'deadline', 'psp_latency', 'retry_at'];
+
+const UNITS = { s: 'seconds', 'minor units': 'cents' };
 
 let branches = [];
 let parameters = [];
@@ -26,10 +29,12 @@ class ApiError extends Error {}
 
 async function getJSON(path, signal) {
   const response = await fetch(path, { signal, cache: 'no-store' });
-  if (response.ok) return response.json();
-  const { detail } = await response.json().catch(() => ({}));
-  if (!detail && response.status >= 502) throw new Error('a proxy cannot reach the server');
-  throw new ApiError(detail || `The server returned ${response.status}.`);
+  const body = await response.json().catch(() => undefined);
+  signal?.throwIfAborted(); // a newer run owns the page
+  if (response.ok && body) return body;
+  if (body?.detail && typeof body.detail === 'string') throw new ApiError(body.detail);
+  if (response.status >= 502) throw new Error('a proxy cannot reach the server');
+  throw new ApiError(`The page cannot read the server’s response (status ${response.status}). Reload it to try again.`);
 }
 
 const defaultOf = (p) => branches.find((b) => b.id === id)?.defaults?.[p.name] ?? p.default;
@@ -49,7 +54,7 @@ function drawConstants() {
   const field = (p) => element('p', {},
     element('label', { for: `c-${p.name}` }, p.name.replaceAll('_', ' ')),
     element('input', { id: `c-${p.name}`, name: p.name, inputmode: 'decimal', autocomplete: 'off', maxlength: 20, 'aria-describedby': `a-${p.name}` }),
-    element('small', { id: `a-${p.name}` }, p.unit === 's' ? `seconds: ${p.about}` : `${p.unit}: ${p.about}`));
+    element('small', { id: `a-${p.name}` }, `${UNITS[p.unit] ?? p.unit}: ${p.about}`));
   const first = FIRST.map((name) => parameters.find((p) => p.name === name)).filter(Boolean);
   at('constants').replaceChildren(...new Set([...first, ...parameters]).values().map(field));
 }
@@ -137,6 +142,7 @@ function show(r, fix) {
   at('moral').before(at('trouble'));
   at('branch').value = r.id;
   at('moral').textContent = r.moral;
+  tables.terms(legendOf(r));
   tables.figures(r, fix);
   tables.finalCount(r);
   tables.responses(r.answers);

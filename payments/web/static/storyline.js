@@ -1,5 +1,7 @@
 // Pure functions that turn story events into the arrows, steps and layout of a sequence diagram.
 
+import { dollars } from './money.js';
+
 // Passive actors: their events are caused by the process that handles the step.
 const PASSIVE = new Set(['phone', 'network', 'keys', 'ledger', 'PSP', 'queue', 'log', 'screen']);
 const REGION_2 = ' R2'; // ends the name of each actor in the second Region
@@ -154,6 +156,14 @@ export function layout(actors, rows, room = 0, size = SIZE) {
   return { width, height: y + size.gap, x, rows: drawn, dead: downtimes(actors, drawn) };
 }
 
+/** Returns where the event numbers end, and the width of the column that holds them and the times. */
+export function gutterOf(rows, size = SIZE) {
+  const longest = (texts) => Math.max(0, ...texts.map((text) => text.length));
+  const numbers = Math.ceil(size.gap + longest(rows.map((r) => String(r.n))) * size.bold);
+  const times = longest(['seconds', ...rows.map((r) => clock(r.at))]) * size.letter;
+  return { numbers, width: Math.ceil(numbers + times + 2 * size.gap) };
+}
+
 // Starts a label at its arrow's left end or, if that leaves too little room, ends it at the right end.
 // It wraps to stay within the diagram and within the visible width.
 function write(text, x1, x2, width, visible, size) {
@@ -196,10 +206,10 @@ export function snapshotRows(s) {
   const ends = k.state === 'IN_PROGRESS' ? `owner ${k.owner}, until ${clock(k.in_progress_until)}` : k.state === 'COMPLETE' ? `${k.holds}, expires ${clock(k.expires_at)}` : '';
   return [
     ['ledger row', s.ledger], ['key record', [k.state, ends].filter(Boolean).join(', ')],
-    ['charges', `${s.charges}, ${grouped(s.charged_total)}`], ['requests at the PSP', grouped(s.psp_requests)],
+    ['charges', `${s.charges}, ${dollars(s.charged_total)}`], ['requests at the PSP', grouped(s.psp_requests)],
     ['outbox rows', grouped(s.outbox_rows)], ['sends, messages', `${s.queue?.sends}, ${s.queue?.stored}`],
-    ...Object.entries(s.balances ?? {}).sort(([a], [b]) => (a < b ? -1 : 1)).map(([who, n]) => [`balance of ${who}`, grouped(n)]),
-    ...Object.entries(s.sink ?? {}).map(([who, n]) => [`sink total of ${who}`, grouped(n)]),
+    ...Object.entries(s.balances ?? {}).sort(([a], [b]) => (a < b ? -1 : 1)).map(([who, n]) => [`balance of ${who}`, dollars(n)]),
+    ...Object.entries(s.sink ?? {}).map(([who, n]) => [`sink total of ${who}`, dollars(n)]),
     ['notification', s.intent], ['shown, alerts', `${s.notifications?.shown}, ${s.notifications?.alerts}`], ['client state', s.phone_knows],
   ].map(([name, value]) => [name, value || '–']);
 }

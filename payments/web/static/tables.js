@@ -23,6 +23,10 @@ export function figures(r, fix) {
   at('figures').append(panel(fix.failed ? undefined : 'safe', name, fix.figure, element('small', {}, fix.why ?? '')));
 }
 
+export function terms(list) {
+  at('terms').replaceChildren(...list.map(([term, meaning]) => element('div', {}, element('dt', {}, term), ' ', element('dd', {}, meaning))));
+}
+
 // A branch that leaves a component out has zeros for it, which would read as a lost effect.
 const simulates = (lines, actor) => lines.some((line) => line.where.startsWith(actor));
 const AFTER_RELAY = ['sends, messages', 'notification', 'shown, alerts'];

@@ -59,8 +59,7 @@ export function notes(subject, notifications) {
   list.setAttribute('aria-live', list.dataset.subject === subject ? 'polite' : 'off');
   list.dataset.subject = subject;
   const shown = notifications.length;
-  const alerts = notifications.reduce((sum, n) => sum + n.alerts, 0);
-  text('alerts', alerts > 0 ? `${shown} shown, ${alerts} ${alerts === 1 ? 'alert' : 'alerts'}` : '');
+  text('alerts', shown > 0 ? `${shown} shown` : '');
   at('notes-none').hidden = notifications.length > 0;
   at('notes-more').hidden = shown <= NOTES;
   text('notes-more', `${shown - NOTES} more`);
@@ -69,7 +68,7 @@ export function notes(subject, notifications) {
     const id = n.replace_id;
     const note = before.get(id) ?? element('li', { 'data-note': id }, element('b'), element('span'), element('small'));
     before.delete(id);
-    const words = [n.title, n.body, n.alerts > 1 ? `replaced, ${n.alerts} alerts` : ''];
+    const words = [n.title, n.body, n.alerts > 1 ? `sent ${n.alerts} times` : ''];
     for (const [i, part] of words.entries()) write(note.children[i], part);
     return note;
   });
@@ -92,7 +91,7 @@ export function payment(state, rows) {
   at('state').className = `badge ${FINAL[state] ?? 'pending'}`;
   at('hops').hidden = rows.length === 0;
   at('hops-none').hidden = rows.length > 0;
-  const labels = ['Hop', 'ID', 'Guard', 'Retention', 'Activity'];
+  const labels = ['Step', 'ID', 'Protection', 'Kept for', 'Activity'];
   at('hops').tBodies[0].replaceChildren(...rows.map((r) => {
     const cells = [r.hop, r.id, r.guard, r.retention, formatActivity(r.counts, r.messages)].map((v) => String(v || '–'));
     return element('tr', { role: 'row' }, ...cells.map((v, i) => (i === 0
